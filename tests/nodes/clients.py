@@ -75,8 +75,19 @@ class Writer(Client):
 
 
 def longest_gap(times, since, until):
-    times = sorted(at for at in times if since <= at <= until)
-    return max(later - earlier for earlier, later in zip([since, *times], [*times, until]))
+    """Of those that lie between `since` and `until`, if only in part.
+
+    Each begins and ends with one of `times`: how long ago the last was looked at says nothing.
+
+    >>> longest_gap([0, 7, 8, 11, 12, 20], 8, 12)
+    3
+    >>> longest_gap([0, 7, 8, 11, 12, 20], 6, 12), longest_gap([0, 7, 8, 11, 12, 20], 8, 13)
+    (7, 8)
+    """
+    times = sorted(times)
+    assert times[0] <= since and until <= times[-1], "a gap has no beginning or no end"
+    return max(later - earlier for earlier, later in zip(times, times[1:])
+               if since < later and earlier < until)
 
 
 class Member(Client):

@@ -32,6 +32,8 @@ PARTITIONS = 3
 MEMBERS = 2
 #: What was under way when a fault came may still be acknowledged; what comes later was sent later.
 UNDER_WAY_S = 0.5
+#: A node that is back gets its partitions again, and clients follow: that belongs to the fault.
+RETURN_S = 1
 #: What a fault yields if those that write transactions are killed meanwhile, and replaced.
 CLIENTS_DIE_TOO = True
 
@@ -202,8 +204,8 @@ def suffer(cluster, load, fault):
         load.await_acks(time.time() + UNDER_WAY_S)
     cluster.await_whole()
     ended = time.time()
-    load.await_acks(ended)
-    gaps = load.gaps(began, time.time())
+    load.await_acks(ended + RETURN_S)
+    gaps = load.gaps(began, ended + RETURN_S)
     records, transactions = load.check()
     told = ", ".join(f"{gap * 1e3:.0f}" for gap in gaps)
     print(f"{cluster.name}: {fault.__doc__}: gaps of {told} ms; whole after {ended - began:.1f} s, "
