@@ -118,7 +118,7 @@ impl Shard {
         if seen == self.metadata.quorum {
             return;
         }
-        match (self.metadata.quorum.is_cut_off, seen.is_cut_off) {
+        match (self.metadata.quorum.is_cut_off(), seen.is_cut_off()) {
             (false, true) => tracing::warn!(
                 missed = ?seen.missed,
                 "most nodes do not answer, or the one that leads the metadata does not: until they \
@@ -133,7 +133,7 @@ impl Shard {
     }
 
     pub(super) fn learn_quorum(&mut self, seen: QuorumSeen) {
-        let is_cut_off = seen.is_cut_off;
+        let is_cut_off = seen.is_cut_off();
         self.metadata.quorum = seen;
         self.owner.cut_off(is_cut_off, &mut self.turn.outbox);
     }

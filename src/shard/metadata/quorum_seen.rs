@@ -12,9 +12,7 @@ pub struct QuorumSeen {
     pub voters: Vec<NodeId>,
     /// They have no vote yet.
     pub learners: Vec<NodeId>,
-    /// This node has lost the quorum: others may lead in its place without its knowing it.
-    pub is_cut_off: bool,
-    /// The nodes that it misses then.
+    /// The nodes without which this one is cut off, if it is.
     pub missed: Vec<NodeId>,
 }
 
@@ -27,21 +25,24 @@ impl QuorumSeen {
             term: quorum.term(),
             voters: voters.voters.clone(),
             learners: voters.learners.iter().chain(joining).copied().collect(),
-            is_cut_off: false,
             missed: Vec::new(),
         }
     }
 
+    /// This node has lost the quorum: others may lead in its place without its knowing it.
+    pub fn is_cut_off(&self) -> bool {
+        !self.missed.is_empty()
+    }
+
     /// It is cut off, though it reaches most nodes: these go on without it.
     pub fn is_left_out(&self) -> bool {
-        self.is_cut_off && self.missed.len() * 2 < self.voters.len()
+        self.is_cut_off() && self.missed.len() * 2 < self.voters.len()
     }
 
     /// The same for a node that is cut off: it can not know who leads the metadata.
     pub fn cut_off_from(self, missed: Vec<NodeId>) -> Self {
         Self {
             leader: None,
-            is_cut_off: true,
             missed,
             ..self
         }

@@ -64,7 +64,7 @@ impl Shard {
         let is_cut_off = match &found {
             Some(topic) => (topic.partitions()).any(|place| self.metadata.is_cut_off(place)),
             // Nobody could make it.
-            None => self.metadata.quorum.is_cut_off,
+            None => self.metadata.quorum.is_cut_off(),
         };
         let nobody = || ApiError::code_only(ErrorCode::CoordinatorNotAvailable);
         let refused = refused.or_else(|| is_cut_off.then(nobody));
