@@ -186,8 +186,8 @@ pub struct Actions<M> {
     /// Closed at once, and the peer is told though it reads nothing. It may lose what it has not
     /// read yet.
     pub reset: Vec<ConnectionId>,
-    /// Connections on which nothing more will be sent: the peer is told once what is queued has
-    /// left. They are received from as before.
+    /// Connections on which nothing more will be sent: the peer is told together with the last of
+    /// what is queued. They are received from as before.
     pub finish: Vec<ConnectionId>,
     /// Connections to be taken out, to be attached to another machine. Each owes nothing: every
     /// `Send` has left, and no close was asked for.

@@ -189,6 +189,9 @@ impl Net {
         connection.finishing = true;
         if connection.outgoing.is_empty() {
             say_finished(&connection.socket);
+        } else {
+            // The last bytes wait for the end, and share its packet. Refused by a dead socket only.
+            let _ = connection.socket.set_tcp_cork(true);
         }
     }
 

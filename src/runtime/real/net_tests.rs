@@ -241,6 +241,26 @@ fn a_peer_that_is_quiet_is_told_of_a_reset() {
     assert_eq!(process.stop(), 0);
 }
 
+/// A client that found the last reply without the end would send another request in between.
+#[test]
+fn the_last_bytes_and_the_end_arrive_together() {
+    let process = Process::start(1, |shard, event, actions: &mut Actions<()>| {
+        if let Event::Received { connection, .. } = event {
+            actions.finish.push(connection);
+        }
+        name_shard(shard, event, actions);
+    });
+
+    for _ in 0..200 {
+        let mut stream = process.connect();
+        stream.write_all(b"x").expect("send");
+        stream.read_exact(&mut [0]).expect("it is answered");
+        stream.set_nonblocking(true).expect("set");
+        assert_eq!(stream.read(&mut [0]).expect("the end is there"), 0);
+    }
+    assert_eq!(process.stop(), 0);
+}
+
 #[test]
 fn hundreds_of_connections_are_dealt_evenly_to_the_shards_of_a_core() {
     let process = Process::start(3, name_shard);

@@ -137,14 +137,6 @@ impl Calls {
         Some(call)
     }
 
-    /// In no order.
-    pub fn produces(&self) -> impl Iterator<Item = &ProduceCall> {
-        self.open.values().filter_map(|call| match call {
-            Call::Produce(call) => Some(&**call),
-            _ => None,
-        })
-    }
-
     /// The fetches, oldest first.
     pub fn fetches(&self) -> Vec<Token> {
         let is_fetch = |call: &Call| matches!(call, Call::Fetch(_) | Call::Share(_));

@@ -13,6 +13,7 @@ use crate::base::{IdMap, Span, Ticks, limits};
 use crate::runtime::{Actions, ConnectionId, DetachedSocket};
 use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
+use crate::shard::connection::parting::{COMEBACK_PAUSE, Farewell};
 use crate::shard::connection::request_memory::RequestMemory;
 use crate::shard::connection::slots::Slot;
 use crate::shard::connection::{Connection, Lingering, QuotaKey, Timeout};
@@ -40,6 +41,8 @@ pub struct Connections {
     to_attach: Vec<DetachedSocket>,
     /// The state of migrated connections whose `Attached` is awaited, in that order.
     attaching: VecDeque<Connection>,
+    /// When a connection was last ended to send its client on: see `connection::parting`.
+    parted_at: Option<Ticks>,
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
     limits: ConnectionLimits,
@@ -55,6 +58,7 @@ impl Connections {
             resets: Vec::new(),
             to_attach: Vec::new(),
             attaching: VecDeque::new(),
+            parted_at: None,
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
             limits: config.connections,
@@ -388,6 +392,18 @@ impl Connections {
         if connection.closing {
             return;
         }
+        let ends_with_replies = match connection.farewell(self.parted_at, now) {
+            Farewell::NotDue => false,
+            // Its time may be over in the next turn.
+            Farewell::Held => return touch(&mut self.touched, id, connection),
+            Farewell::Due if connection.draining => false,
+            Farewell::Due => {
+                self.parted_at = Some(now);
+                timers.set(now + COMEBACK_PAUSE, Timer::Comeback);
+                connection.end_gently();
+                connection.outbound.is_empty()
+            }
+        };
         // Mostly there is no more than one, which is sent in the vector that it has.
         let mut pieces = connection.slots.take_ready().unwrap_or_default();
         while let Some(reply) = connection.slots.take_ready() {
@@ -403,7 +419,7 @@ impl Connections {
         }
         if connection.rejected && !connection.eof {
             // While replies are queued the timeout of a stalled send applies, not this shorter one.
-            if !connection.outbound.is_empty() {
+            if !connection.outbound.is_empty() && !ends_with_replies {
                 return;
             }
             let bytes = 0;

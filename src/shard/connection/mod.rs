@@ -9,7 +9,7 @@
 
 pub mod client_library;
 pub mod inbound;
-pub mod pace;
+pub mod parting;
 pub mod peer_frames;
 pub mod request_memory;
 pub mod share_sessions;
@@ -30,7 +30,7 @@ use crate::shard::timers::Token;
 
 use inbound::Inbound;
 use outbound::Outbound;
-use pace::Pace;
+use parting::{COMEBACK_PAUSE, Farewell, Parting};
 use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;
@@ -83,9 +83,7 @@ pub struct Connection {
     pub detaching: bool,
     /// Produce requests in flight that get no reply (acks=0).
     pub unacknowledged: usize,
-    /// Until when other nodes may answer for it, as they lead now: see `api::produce::passing`.
-    pub passes_until: Option<Ticks>,
-    pub pace: Pace,
+    pub parting: Parting,
     /// Its fetches that may wait for data.
     pub waiting_fetches: Vec<Token>,
     /// The members of share groups that read by it.
@@ -195,8 +193,7 @@ impl Connection {
             migrate_to: None,
             detaching: false,
             unacknowledged: 0,
-            passes_until: None,
-            pace: Pace::default(),
+            parting: Parting::default(),
             waiting_fetches: Vec::new(),
             shares: ShareSessions::default(),
             slicing: false,
@@ -268,7 +265,7 @@ impl Connection {
     }
 
     /// Nothing that was sent is left to be read.
-    pub fn is_read(&self) -> bool {
+    fn is_read(&self) -> bool {
         !self.inbound.has_partial_frame() && !self.inbound.has_whole_frame()
     }
 
@@ -277,6 +274,20 @@ impl Connection {
     pub fn end_gently(&mut self) {
         self.draining = true;
         self.rejected = true;
+    }
+
+    /// See `Parting::may_pass`.
+    pub fn may_pass(&self, stays: bool, now: Ticks) -> bool {
+        self.parting.may_pass(self.opened, stays, now)
+    }
+
+    /// `parted_at`: when this shard has last ended a connection to send its client on.
+    pub fn farewell(&self, parted_at: Option<Ticks>, now: Ticks) -> Farewell {
+        if parted_at.is_some_and(|at| at < self.opened && now < at + COMEBACK_PAUSE) {
+            return Farewell::Held;
+        }
+        let is_answered = || self.slots.are_ready() && self.is_read();
+        self.parting.farewell(is_answered, now)
     }
 
     /// No request is in flight and no reply is being sent.

@@ -45,6 +45,11 @@ impl Slots {
         self.replies.iter().take(before).all(Option::is_some)
     }
 
+    /// Every request has its reply.
+    pub fn are_ready(&self) -> bool {
+        self.replies.iter().all(Option::is_some)
+    }
+
     /// Requests whose replies were not taken yet.
     pub fn len(&self) -> usize {
         self.replies.len()

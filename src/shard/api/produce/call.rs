@@ -36,18 +36,6 @@ impl ProduceCall {
         self.unread.partitions.len() + self.unread.topics.len() > 0
     }
 
-    /// True: both write to a partition.
-    pub fn has_parts_of(&self, other: &Self) -> bool {
-        let own: Vec<_> = self.places().collect();
-        other.places().any(|place| own.contains(&place))
-    }
-
-    /// Topics, as the client names them, and partitions.
-    pub fn places(&self) -> impl Iterator<Item = (&(TopicName, Uuid), i32)> {
-        let parts = self.parts.iter();
-        parts.map(|part| (&self.topics[part.topic], part.index))
-    }
-
     /// True: all of it was forwarded, and every owner has replied.
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && !self.has_unread()

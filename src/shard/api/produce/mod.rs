@@ -278,11 +278,8 @@ impl Shard {
         if call.context.slot.is_none() {
             return self.silent_produce_ended(call);
         }
-        let may_go = call.was_passed && self.may_go(call);
-        if may_go && call.context.to.version >= LEADERS_SINCE {
-            return self.answer_elsewhere(call);
-        }
-        if call.parts.iter().any(Part::is_led_elsewhere) {
+        let names_heirs = call.was_passed && call.context.to.version >= LEADERS_SINCE;
+        if names_heirs || call.parts.iter().any(Part::is_led_elsewhere) {
             return self.answer_elsewhere(call);
         }
         let mut parts = &call.parts[..];
@@ -298,9 +295,6 @@ impl Shard {
         });
         let frame = produce_reply::encode(call.context.to, topics);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
-        if may_go {
-            self.let_go(call.context.connection);
-        }
     }
 
     /// Some partitions are led by other nodes: the reply says by which. That is rare, and the

@@ -3,9 +3,8 @@
 //! others: so the leader gets the batches from here, over the links between nodes, and the client
 //! its answer.
 //!
-//! A client that has all its answers then hears with the last one who leads now, and goes there.
-//! An old one is disconnected, so that it asks. One that always has requests under way is refused
-//! after a while.
+//! Its connection then ends, and the last answers say who leads now (`connection::parting`). An old
+//! client that can not be told asks, as it does whenever it is disconnected.
 //!
 //! Only idempotent batches are passed on: of others a repetition would be there twice. And only
 //! once the client has the answers to all requests before, none of which was a refusal: it would
@@ -18,7 +17,6 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::{PASSING_LEVEL, Uuid};
 use crate::log::{Appended, LogError, Offset};
-use crate::runtime::ConnectionId;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::connection::peer_frames::First;
@@ -28,17 +26,11 @@ use crate::shard::timers::Token;
 use crate::wire::ErrorCode;
 use crate::wire::batch::check_produced;
 
-use super::LEADERS_SINCE;
 use super::call::{Part, ProduceCall};
 
 /// The first bytes of the frames: a batch, and what became of it.
 const BATCH: u8 = First::Batch as u8;
 const APPENDED: u8 = First::Appended as u8;
-
-/// What a connection still sends for other leaders is passed on for so long, and refused then, as
-/// it is after any refusal. Much later leaders may have changed again.
-const PASSING_WAIT: Span = Span::millis(100);
-const PASSING_PAUSE: Span = Span::seconds(1);
 
 /// The leader gives up on a batch that can not be flushed for so long.
 const APPEND_WAIT: Span = Span::seconds(30);
@@ -90,8 +82,12 @@ impl Shard {
             return self.pass_on(call, heirs);
         }
         let client = self.clients.connections.get_mut(call.context.connection);
-        if let Some(client) = client.filter(|_| call.parts.iter().any(Part::is_led_elsewhere)) {
-            client.passes_until = Some(self.turn.now.ticks);
+        let is_refused = call.parts.iter().any(Part::is_led_elsewhere);
+        if let Some(client) = client.filter(|_| is_refused || call.was_passed) {
+            match is_refused {
+                true => client.parting.refused(self.turn.now.ticks),
+                false => client.parting.begin(self.turn.now.ticks),
+            }
         }
         self.answer_produce(&call);
     }
@@ -105,19 +101,14 @@ impl Shard {
     }
 
     /// None: there are none, or the client is to hear of them.
-    fn heirs_of(&mut self, call: &ProduceCall) -> Option<Vec<Heir>> {
+    fn heirs_of(&self, call: &ProduceCall) -> Option<Vec<Heir>> {
         if !call.parts.iter().any(Part::is_led_elsewhere) || self.waits_for_others(call) {
             return None;
         }
-        let now = self.turn.now.ticks;
-        let client = self.clients.connections.get_mut(call.context.connection)?;
-        let until = client.passes_until.get_or_insert(now + PASSING_WAIT);
-        if now >= *until + PASSING_PAUSE {
-            *until = now + PASSING_WAIT;
-        }
-        let is_late = now >= *until;
+        let client = self.clients.connections.get(call.context.connection)?;
         let (nodes, known) = (self.nodes.as_ref()?, self.metadata.known()?);
-        if is_late || known.level() < PASSING_LEVEL {
+        let stays = nodes.leaving.is_none();
+        if !client.may_pass(stays, self.turn.now.ticks) || known.level() < PASSING_LEVEL {
             return None;
         }
         let refused = call.parts.iter().enumerate();
@@ -158,42 +149,6 @@ impl Shard {
         }
         call.was_passed = true;
         self.requests.calls.open(token, Call::Produce(call));
-    }
-
-    /// The client of a request has been answered out of another node, and should go there at once.
-    pub(super) fn may_go(&mut self, call: &ProduceCall) -> bool {
-        let id = call.context.connection;
-        let calls = self.requests.calls.produces();
-        let refused = self.requests.refusals.iter().map(|(_, call)| &**call);
-        let mut others = calls
-            .chain(refused)
-            .filter(|it| it.context.connection == id);
-        let can_be_told = call.context.to.version >= LEADERS_SINCE;
-        let waits = others.any(|it| !can_be_told || it.has_parts_of(call));
-        let now = self.turn.now.ticks;
-        // Clients whose pace counts write to one partition at a time.
-        let place = call.places().next().and_then(|((name, id), index)| {
-            let topic = self.find_topic(name, *id).ok()?;
-            Some((topic.id, index))
-        });
-        let Some(client) = self.clients.connections.get_mut(id) else {
-            return false;
-        };
-        let is_calm = client.pace.answered(place, call.context.since, now);
-        if waits || !client.is_read() || can_be_told && !is_calm {
-            return false;
-        }
-        // Another of its partitions may move next.
-        client.passes_until = None;
-        true
-    }
-
-    /// A client that can not be told who leads finds out when it is disconnected.
-    pub(super) fn let_go(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.clients.connections.get_mut(id) {
-            connection.end_gently();
-            self.clients.connections.touch(id);
-        }
     }
 
     /// Another node passes a batch on, or says what became of one. False: no sound node says that.

@@ -96,7 +96,7 @@ fn what_it_still_gets_reaches_the_next_leader_and_the_client_hears_who_that_is()
         let next = cluster.leader(other, "t", 0).expect("it is led");
         assert_eq!(told, NodeId(next as u16).broker_id(), "seed {seed}");
         assert!(cluster.is_up(leader), "seed {seed}: it was told too late");
-        assert!(!cluster.closed.contains(&end), "seed {seed}");
+        cluster.until("it is disconnected", |it| it.closed.contains(&end));
         let numbers = numbers_on_disk(&mut cluster, other);
         assert_eq!(numbers, Vec::from_iter(0..acked), "seed {seed}");
     }
@@ -107,23 +107,21 @@ fn what_it_still_gets_reaches_the_next_leader_and_the_client_hears_who_that_is()
 fn a_client_hears_of_the_next_leaders_of_several_topics() {
     let (mut cluster, leader, end) = start(21);
     let topics = ["t".to_owned(), cluster.topic_led_by(leader)];
-    let mut told = [-1; 2];
-
     cluster.stop(leader);
-    for number in 0.. {
-        let asked = [0, 1].map(|it| send_to(&topics[it], &mut cluster, end, number, 10));
-        for (told, asked) in told.iter_mut().zip(asked) {
-            let answer = answer_to(&mut cluster, asked).expect("it is connected");
-            assert_eq!(answer.error_code, ErrorCode::None.code(), "{number}");
-            *told = (*told).max(answer.current_leader.leader_id.into());
-        }
-        if !told.contains(&-1) {
-            break;
-        }
-        cluster.pass(PACE);
-    }
+    cluster.until("others lead", |cluster| {
+        let mut leaders = topics.iter().map(|topic| cluster.leader(leader, topic, 0));
+        leaders.all(|next| next.is_some_and(|next| next != leader))
+    });
 
-    assert!(!told.contains(&NodeId(leader as u16).broker_id()));
+    let asked = [0, 1].map(|it| send_to(&topics[it], &mut cluster, end, 0, 10));
+
+    for (topic, asked) in topics.iter().zip(asked) {
+        let answer = answer_to(&mut cluster, asked).expect("it is connected");
+        let next = cluster.leader(leader, topic, 0).expect("it is led");
+        assert_eq!(answer.error_code, ErrorCode::None.code());
+        let told = answer.current_leader.leader_id;
+        assert_eq!(told, NodeId(next as u16).broker_id());
+    }
 }
 
 #[test]
@@ -142,6 +140,97 @@ fn an_old_client_is_disconnected_when_the_next_leader_has_all() {
         let numbers = numbers_on_disk(&mut cluster, other);
         assert_eq!(numbers, Vec::from_iter(0..acked), "seed {seed}");
     }
+}
+
+/// It sends a request every millisecond, as long as fewer than five are under way. How many were
+/// answered, all of them without an error, and who leads by the last answer.
+fn write_busily(cluster: &mut Cluster, end: End, first: i32) -> (i32, i32) {
+    let (mut asked, mut next, mut told) = (VecDeque::new(), first, -1);
+    while !cluster.closed.contains(&end) {
+        assert_eq!(told, -1, "it knows the leader, and can still send");
+        assert!(next < first + 5_000, "it is never sent on");
+        if asked.len() < 5 {
+            asked.push_back(send(cluster, end, next, 10));
+            next += 1;
+        }
+        cluster.pass(Span::millis(1));
+        while let Some(Reply::Came(response)) =
+            asked.front().map(|it| cluster.reply::<ProduceRequest>(*it))
+        {
+            let answer = &response.responses[0].partition_responses[0];
+            assert_eq!(answer.error_code, ErrorCode::None.code());
+            told = answer.current_leader.leader_id.into();
+            asked.pop_front();
+        }
+        if told != -1 {
+            cluster.pass(Span::millis(5));
+        }
+    }
+    (next - asked.len() as i32, told)
+}
+
+#[test]
+fn a_busy_client_is_refused_nothing_and_hears_of_the_next_leader_with_its_last_answers() {
+    for seed in 0..10 {
+        let (mut cluster, leader, end) = start(seed);
+        let other = (leader + 1) % super::NODES;
+
+        cluster.stop(leader);
+        let (acked, told) = write_busily(&mut cluster, end, 0);
+
+        let next = cluster.leader(other, "t", 0).expect("it is led");
+        assert_eq!(told, NodeId(next as u16).broker_id(), "seed {seed}");
+        let numbers = numbers_on_disk(&mut cluster, next);
+        assert_eq!(numbers, Vec::from_iter(0..acked), "seed {seed}");
+    }
+}
+
+/// It could not come again at once for its other partitions.
+#[test]
+fn a_node_that_stays_refuses_a_new_connection_rather_than_end_it() {
+    let (mut cluster, leader, _) = start(3);
+    let other = (leader + 1) % super::NODES;
+    let [new, old] = [Span::millis(0), Span::millis(300)].map(|age| {
+        let end = (other, cluster.net.world(other).connect().expect("it is up"));
+        introduce(&mut cluster, end);
+        cluster.pass(age);
+        let asked = send(&mut cluster, end, 0, 10);
+        let answer = answer_to(&mut cluster, asked).expect("it is answered");
+        let told = answer.current_leader.leader_id;
+        assert_eq!(told, NodeId(leader as u16).broker_id());
+        (end, answer.error_code)
+    });
+
+    cluster.until("it is disconnected", |it| it.closed.contains(&old.0));
+
+    assert_eq!(old.1, ErrorCode::None.code());
+    assert_eq!(new.1, ErrorCode::NotLeaderOrFollower.code());
+    assert!(!cluster.closed.contains(&new.0));
+}
+
+/// It would send to this node again before it has taken in who leads.
+#[test]
+fn a_client_that_was_sent_on_and_is_back_at_once_waits_for_a_moment() {
+    let (mut cluster, leader, end) = start(4);
+    let greet = |cluster: &mut Cluster| {
+        let begun = cluster.net.now();
+        let socket = cluster.net.world(leader).connect().expect("it is up");
+        introduce(cluster, (leader, socket));
+        cluster.net.now().since(begun)
+    };
+    cluster.stop(leader);
+    cluster.until("another leads", |cluster| {
+        let next = cluster.leader(leader, "t", 0);
+        next.is_some_and(|next| next != leader)
+    });
+    let asked = send(&mut cluster, end, 0, 10);
+    answer_to(&mut cluster, asked).expect("it is answered");
+
+    let [at_once, later] = [greet(&mut cluster), greet(&mut cluster)];
+
+    let pause = Span::millis(7)..Span::millis(20);
+    assert!(pause.contains(&at_once), "{at_once:?}");
+    assert!(later < pause.start, "{later:?}");
 }
 
 /// After a refusal everything is refused: the client sends it again, in order.
