@@ -4,11 +4,19 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.LogTruncationException;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.StringDeserializer;
 
 /**
  * Apache's command line tools against three nodes on this machine, of which one is killed and comes
@@ -21,6 +29,7 @@ public class Nodes {
     static final Process[] NODES = new Process[COUNT];
     static final List<String> ADDRESSES = new ArrayList<>();
     static final List<String> PEERS = new ArrayList<>();
+    static final Duration PATIENCE = Duration.ofSeconds(30);
     static String thalweg;
     static String folder;
 
@@ -31,7 +40,8 @@ public class Nodes {
         new Tools.Named("groups", Nodes::groups),
         new Tools.Named("reassignment", Nodes::reassignment),
         new Tools.Named("missing", Nodes::missing),
-        new Tools.Named("again", Nodes::again));
+        new Tools.Named("again", Nodes::again),
+        new Tools.Named("truncation", Nodes::truncation));
 
     static void topics() throws Exception {
         Tools.topic("--create", "--topic", "all", "--partitions", "3", "--replication-factor", "3")
@@ -158,6 +168,31 @@ public class Nodes {
         Tools.tool(Tools.TOOLS + "LeaderElectionCommand").with("--election-type", "preferred",
             "--all-topic-partitions").run().text();
         Tools.check(records("all") == 10100, records("all") + " records, not 10100");
+    }
+
+    /** A consumer that has read more of a former leader than is left is told so (KIP-320). */
+    static void truncation() throws Exception {
+        var place = new TopicPartition("all", 2);
+        var strings = new StringDeserializer();
+        Map<String, Object> settings =
+            Map.of("bootstrap.servers", Tools.bootstrap, "auto.offset.reset", "none");
+        try (var reader = new KafkaConsumer<>(settings, strings, strings)) {
+            reader.assign(List.of(place));
+            long end = reader.endOffsets(List.of(place)).get(place);
+            reader.seek(place, end - 1);
+            var epoch = reader.poll(PATIENCE).iterator().next().leaderEpoch();
+            // The present leader has records at these offsets: only their epoch tells them apart.
+            Tools.tool(Tools.TOOLS + "ConsoleProducer").with("--topic", "all", "--command-property",
+                "partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner")
+                .input("later\n".repeat(60)).run().saysNothing();
+            reader.seek(place, new OffsetAndMetadata(end + 1, epoch, ""));
+            try {
+                throw new AssertionError("it reads on: " + reader.poll(PATIENCE).count());
+            } catch (LogTruncationException told) {
+                long at = told.divergentOffsets().get(place).offset();
+                Tools.check(at == end, "the logs part at " + end + ", not at " + at);
+            }
+        }
     }
 
     static Tools.Result elect(String kind, String topic, String partition) throws Exception {
