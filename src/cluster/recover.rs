@@ -7,17 +7,22 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::change::ChangeKind;
+use super::change::{ChangeKind, TopicChange};
 use super::members::{Membership, NodeFacts, NodeState};
 use super::metadata::Metadata;
-use super::topic::PartitionPlace;
-use crate::base::{NodeId, WallMs};
-use crate::log::LeaderEpoch;
+use super::topic::{PartitionPlace, Run, Topic};
+use crate::base::{NodeId, ShardId, WallMs, is_planted};
+use crate::journal::StreamId;
+use crate::log::{LeaderEpoch, Overrides};
 
 /// Above all epochs that lost nodes may have drawn: clients do not follow a lower one.
 const EPOCHS_SKIPPED: i32 = 1 << 20;
 const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
+/// The metadata is on the disk of shard 0. Other shards may have written partitions that it had not
+/// noted yet, and do not open with a stream that was never given out.
+const STREAMS_SKIPPED: u64 = 1 << 30;
 
 /// An order for the next start, and without effect once the cluster has its new id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,19 +93,43 @@ impl Metadata {
             first: self.next_producer_id,
             count: PRODUCER_IDS_SKIPPED,
         });
+        if !is_planted("a recovery gives streams again") {
+            changes.extend(self.skipped_streams());
+        }
         changes.push(ChangeKind::ClusterNamed {
             cluster_id: id.into(),
         });
         changes
+    }
+
+    /// A topic with a far stream comes and goes: older versions understand that, and would not a
+    /// new kind of change. No client can give a topic this name or this id.
+    fn skipped_streams(&self) -> [ChangeKind; 2] {
+        let run = Run {
+            first: 0,
+            count: 1,
+            first_stream: StreamId(self.next_stream + STREAMS_SKIPPED),
+            shards: vec![ShardId::ZERO],
+            sets: Vec::new(),
+        };
+        let topic = Arc::new(Topic {
+            name: "(skipped streams)".into(),
+            id: Uuid::max(),
+            overrides: Overrides::new(),
+            config: Arc::default(),
+            runs: vec![run],
+        });
+        [TopicChange::Created, TopicChange::Deleted].map(|what| ChangeKind::Topic {
+            topic: topic.clone(),
+            what,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ShardId;
-    use crate::cluster::{Change, Command, Findings, Placement, Replicas, SetKind, Uuid};
-    use crate::log::Overrides;
+    use crate::cluster::{Change, Command, Findings, Placement, Replicas, SetKind};
 
     const OWN: NodeId = NodeId(1);
     const OTHERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
@@ -172,6 +201,7 @@ mod tests {
         let expected = [Remains::All, Remains::Older, Remains::Nothing];
         assert_eq!(remains(&known), expected);
         let before = (known.epochs_drawn, known.next_producer_id);
+        let streams = known.next_stream;
 
         for kind in known.recovered(OWN, "new", WallMs(5)) {
             let version = known.version() + 1;
@@ -194,5 +224,7 @@ mod tests {
         // Lost nodes may have given out more than this one knows.
         assert!(known.epochs_drawn.0 > before.0.0 + EPOCHS_SKIPPED);
         assert!(known.next_producer_id >= before.1 + i64::from(PRODUCER_IDS_SKIPPED));
+        assert!(known.next_stream > streams + STREAMS_SKIPPED);
+        assert_eq!((known.topic_count(), known.partition_count()), (1, 3));
     }
 }

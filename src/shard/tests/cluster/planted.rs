@@ -7,9 +7,10 @@ use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, Reply};
 use crate::base::plant::plant;
 use crate::base::{NodeId, ShardId, Span};
+use crate::cluster::Recovery;
 use crate::journal::StreamId;
-use crate::runtime::sim::DiskFaults;
-use crate::shard::tests::{batch_of, creation, name, produce_of, text};
+use crate::runtime::sim::{DiskFaults, SimDisk};
+use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, text, values_in};
 use crate::wire::ErrorCode;
 use crate::wire::batch::BatchBuilder;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
@@ -130,6 +131,63 @@ fn a_disk_keeps_records_that_the_metadata_does_not_know_yet() {
 
         cluster.texts_on_disk(2, stream)
     });
+}
+
+/// Two nodes are lost for good. The second shard of the third has records of a topic that is not on
+/// the disk of its first one.
+#[test]
+fn a_cluster_begins_anew_with_a_node_whose_records_are_ahead_of_its_metadata() {
+    check("a recovery gives streams again", [true, false], || {
+        let mut cluster = Cluster::start_with(432, 2);
+        cluster.until_whole();
+        cluster.create_topic(0, TOPIC, 1);
+        cluster.produce("one");
+        cluster.pass(Span::seconds(1));
+        let behind = cluster.disk_now(0);
+        let forgotten = topic_with_records(&mut cluster, "forgotten");
+        let known = cluster.metadata(0).expect("it is up");
+        let (from, to) = (known.cluster_id().to_owned(), "another".to_owned());
+
+        (0..NODES).for_each(|node| cluster.kill(node));
+        *cluster.net.world(0).disk(ShardId::ZERO) = behind;
+        for node in 1..NODES {
+            cluster.wipe(node);
+            *cluster.net.world(node).disk(ShardId(1)) = SimDisk::new(1, DiskFaults::NONE);
+        }
+        cluster.recovery = Some((0, Recovery { from, to }));
+        cluster.may_end.push(0);
+        (0..NODES).for_each(|node| cluster.boot(node));
+        cluster.until("it is whole, or has ended", |cluster| {
+            cluster.is_whole() || !cluster.is_up(0)
+        });
+        if !cluster.is_up(0) {
+            return false;
+        }
+
+        let newest = topic_with_records(&mut cluster, "newest");
+        assert!(newest.iter().min() > forgotten.iter().max(), "{newest:?}");
+        // What the recovery wrote is read again.
+        cluster.kill(0);
+        cluster.boot(0);
+        cluster.until_whole();
+        let leader = cluster.leader(0, TOPIC, 0).expect("it is led");
+        let read = cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 1_000, 1), 11);
+        values_in(read.responses[0].partitions[0].records.as_ref()) == [b"one"]
+    });
+}
+
+/// Makes a topic on all shards, and gives each partition its first record. Returns their streams.
+fn topic_with_records(cluster: &mut Cluster, topic: &str) -> Vec<StreamId> {
+    cluster.create_topic(0, topic, 6);
+    let write = |partition: u32| {
+        let leader = cluster.set_of(topic, partition).leader.expect("it is led");
+        let request = produce_of(topic, partition as i32, -1, batch_of(b"first"));
+        let told = cluster.ask(usize::from(leader.0), &request, 9);
+        let part = &told.responses[0].partition_responses[0];
+        assert_eq!((part.error_code, part.base_offset), (0, 0));
+        cluster.place(topic, partition).stream
+    };
+    (0..6).map(write).collect()
 }
 
 /// It hears only later that they were committed.
