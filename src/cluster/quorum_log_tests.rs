@@ -1,5 +1,6 @@
 use super::*;
 use crate::base::ShardId;
+use crate::base::plant::plant;
 use crate::base::random::Random;
 use crate::cluster::{Placement, Uuid};
 use crate::log::Overrides;
@@ -14,6 +15,17 @@ struct Seat {
     /// What its shards were told.
     copy: Metadata,
     answers: BTreeMap<u64, Result<Change, super::super::Refusal>>,
+    trouble: Option<Trouble>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trouble {
+    /// Its disk flushes nothing.
+    Stalled,
+    /// What it sends is lost.
+    Mute,
+    /// It hears, and takes no turn.
+    Asleep,
 }
 
 /// Three nodes and what is on its way between them, in order for each pair.
@@ -52,6 +64,7 @@ impl Cluster {
             log: None,
             copy: Metadata::default(),
             answers: BTreeMap::new(),
+            trouble: None,
         });
         let mut cluster = Self {
             random: Random::with_seed(seed),
@@ -99,6 +112,7 @@ impl Cluster {
         self.seats[seat].log.as_mut().expect("it is up")
     }
 
+    #[track_caller]
     fn until(&mut self, mut is_so: impl FnMut(&mut Self) -> bool) {
         for _ in 0..5_000 {
             if is_so(self) {
@@ -123,10 +137,13 @@ impl Cluster {
     fn turn(&mut self, place: usize) {
         let seat = &mut self.seats[place];
         let Some(log) = &mut seat.log else { return };
+        if seat.trouble == Some(Trouble::Asleep) {
+            return;
+        }
         if self.random.one_in(5) {
             log.tick();
         }
-        if self.random.one_in(2) {
+        if self.random.one_in(2) && seat.trouble != Some(Trouble::Stalled) {
             seat.world.flush();
         }
         for Settlement { token, outcome } in log.settle(&mut seat.world.journal) {
@@ -146,8 +163,18 @@ impl Cluster {
         }
         let from = seat.id;
         let letters = log.letters().into_iter();
+        let letters = letters.filter(|_| seat.trouble != Some(Trouble::Mute));
         self.letters
             .extend(letters.map(|(to, letter)| (from, to, letter)));
+    }
+
+    /// Lets all that is under way come to its end. Returns the leader, and the others in order.
+    fn at_rest(&mut self) -> [usize; 3] {
+        (0..200).for_each(|_| self.pass());
+        let mut places = [0, 1, 2];
+        places.sort_by_key(|place| !self.seats[*place].leads());
+        assert!(self.log(places[0]).decides());
+        places
     }
 
     fn propose(&mut self, seat: usize, command: &Command) -> u64 {
@@ -322,4 +349,100 @@ fn the_quorums_stream_begins_anew_when_it_is_long() {
     let made = cluster.propose(1, &create("after", 5));
     cluster.until(|cluster| cluster.seats[1].answers.contains_key(&made));
     assert!(cluster.seats[1].answers[&made].is_ok());
+}
+
+/// True if the story ends so with the bug, and not without it.
+fn is_only_with(bug: &'static str, story: impl Fn() -> bool) -> bool {
+    assert!(!story(), "it happens without the bug: {bug}");
+    let _planted = plant(bug);
+    story()
+}
+
+#[test]
+fn nobody_leads_by_a_vote_that_is_not_on_the_voters_disk() {
+    let leads_early = || {
+        let mut cluster = Cluster::new(7);
+        let [former, candidate, voter] = cluster.at_rest();
+        cluster.seats[voter].trouble = Some(Trouble::Stalled);
+
+        cluster.seats[former].log = None;
+        let gone = cluster.seats[former].id;
+        cluster.log(voter).leader_is_gone(gone);
+        cluster.log(candidate).leader_is_gone(gone);
+        let has_led = (0..500).any(|_| {
+            cluster.pass();
+            cluster.seats.iter().any(Seat::leads)
+        });
+
+        cluster.seats[voter].trouble = None;
+        cluster.until(|cluster| cluster.seats.iter().any(Seat::leads));
+        has_led
+    };
+
+    assert!(is_only_with("vote not flushed", leads_early));
+}
+
+/// One node is down, so that the leader's disk is the second of three.
+#[test]
+fn a_leader_counts_itself_for_an_entry_only_once_that_is_on_its_disk() {
+    let answers_early = || {
+        let mut cluster = Cluster::new(8);
+        let [leader, _, down] = cluster.at_rest();
+        cluster.seats[down].log = None;
+        cluster.seats[leader].trouble = Some(Trouble::Stalled);
+
+        let made = cluster.propose(leader, &create("t", 5));
+        (0..200).for_each(|_| cluster.pass());
+        let is_answered = cluster.seats[leader].answers.contains_key(&made);
+
+        cluster.seats[leader].trouble = None;
+        cluster.until(|cluster| cluster.seats[leader].answers.contains_key(&made));
+        is_answered
+    };
+
+    assert!(is_only_with("commit without own flush", answers_early));
+}
+
+/// Each node writes snapshots of its own, and only of what is decided: so a leader's is as good
+/// after it was deposed as before, and parts need not say whose they are.
+#[test]
+fn a_leader_that_is_deposed_within_a_snapshot_keeps_nothing_that_was_not_decided() {
+    let mut cluster = Cluster::new(9);
+    let [leader, other, _] = cluster.at_rest();
+    // Three parts, and too little for a snapshot to be due.
+    for number in 0..600 {
+        let topic = create(&format!("topic-{number}"), 100 + number);
+        assert!(cluster.log(leader).decree(&topic));
+    }
+    cluster.at_rest();
+    let kept = |cluster: &Cluster| {
+        let seat = &cluster.seats[leader];
+        let range = seat.world.journal.range(StreamId::METADATA);
+        let (first, end) = range.expect("it has some");
+        (first, end.0 - seat.copy.version() as i64)
+    };
+    let (first, no_parts) = kept(&cluster);
+    // With this it is.
+    let scope = crate::cluster::BrokerScope::Cluster;
+    let configs = Overrides::from([("k".to_owned(), "x".repeat(200_000))]);
+    cluster.propose(leader, &Command::AlterBrokerConfig { scope, configs });
+    cluster.turn(leader);
+
+    cluster.seats[leader].trouble = Some(Trouble::Mute);
+    assert!(cluster.log(leader).decree(&create("a-ghost", 5)));
+    cluster.until(|cluster| kept(cluster).1 > no_parts);
+    cluster.seats[leader].trouble = Some(Trouble::Asleep);
+    assert!(cluster.seats[leader].leads());
+    let made = cluster.propose(other, &create("later", 6));
+    cluster.until(|cluster| cluster.seats[other].answers.contains_key(&made));
+    assert!(!cluster.seats[leader].leads());
+    assert_eq!(kept(&cluster), (first, no_parts + 1), "one part is written");
+    cluster.seats[leader].trouble = None;
+    cluster.at_rest();
+    assert!(kept(&cluster).0 > first, "a start needs the snapshot");
+    cluster.restart(leader);
+
+    let loaded = &cluster.seats[leader].copy;
+    assert!(loaded.topic("a-ghost").is_none() && loaded.topic("later").is_some());
+    assert_eq!(*loaded, cluster.seats[other].copy);
 }

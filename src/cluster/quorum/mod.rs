@@ -405,7 +405,12 @@ impl Quorum {
             messages: encoded(&ready.take_messages()),
             ..Step::default()
         };
-        let later = encoded(&ready.take_persisted_messages());
+        let mut later = ready.take_persisted_messages();
+        if is_planted("vote not flushed") {
+            let is_vote = |it: &mut Message| it.msg_type == MessageType::MsgRequestVoteResponse;
+            let votes: Vec<Message> = later.extract_if(.., is_vote).collect();
+            step.messages.extend(encoded(&votes));
+        }
         let entries = ready.take_entries();
         let must_be_kept = ready.must_sync();
         let store = self.node.mut_store();
@@ -430,9 +435,12 @@ impl Quorum {
             step.record = Some(store.step_record(&entries));
         }
         self.node.advance_append_async(ready);
+        if is_planted("commit without own flush") && self.leads() {
+            self.node.on_persist_ready(step.number);
+        }
         step.committed = self.take_decided();
         self.note_applied();
-        self.unkept.push_back((step.number, later));
+        self.unkept.push_back((step.number, encoded(&later)));
         let spare = self.applied.saturating_sub(ENTRIES_KEPT);
         self.node.mut_store().forget(spare);
         Some(step)

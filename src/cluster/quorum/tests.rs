@@ -304,8 +304,9 @@ fn what_was_decided_stays_through_crashes_cuts_and_losses() {
     (0..60).for_each(|seed| run_seed(seed, false));
 }
 
+/// All at once. `quorum_log_tests` plants the vote alone, and the leader's own entry.
 #[test]
-fn a_vote_that_counts_before_it_is_on_the_disk_is_noticed() {
+fn votes_and_entries_that_count_before_they_are_on_the_disk_are_noticed() {
     let is_caught = |seed| std::panic::catch_unwind(|| run_seed(seed, true)).is_err();
     assert!((0..60).any(is_caught));
 }
