@@ -1,13 +1,16 @@
 //! One story per test.
 
 use super::clients::Committer;
-use super::{Cluster, NODES, PATIENCE};
+use super::{Asked, Cluster, NODES, PATIENCE, Reply};
+use crate::base::limits::{JOURNAL_GROUPS_IN_FLIGHT, STAGED_BYTES_MAX};
 use crate::base::random::Random;
-use crate::base::{NodeId, ShardId, Span};
+use crate::base::{NodeId, ReadingValue, ShardId, Span};
+use crate::runtime::Machine;
 use crate::runtime::sim::{DiskFaults, SimDisk};
 use crate::shard::metadata::controller::Controller;
-use crate::shard::tests::{batch_of, name, produce_of};
-use crate::wire::messages::DeleteTopicsRequest;
+use crate::shard::tests::{batch_of, creation, name, produce_of};
+use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
+use crate::wire::messages::{DeleteTopicsRequest, ProduceRequest};
 
 pub const TOPIC: &str = "a-topic";
 
@@ -362,4 +365,123 @@ fn a_node_whose_disk_was_put_back_to_an_older_state_is_taken_in_again() {
     cluster.until_whole();
 
     cluster.check_everywhere(&["one", "two"]);
+}
+
+/// A counter of the node's journal.
+fn counted(cluster: &mut Cluster, node: usize, name: &str) -> u64 {
+    let mut all = Vec::new();
+    let machine = cluster.net.world(node).machine(ShardId::ZERO);
+    machine.expect("it is up").readings(&mut all);
+    let reading = all.iter().find(|reading| reading.metric.name == name);
+    match reading.map(|reading| &reading.value) {
+        Some(ReadingValue::Whole(value)) => *value,
+        _ => panic!("{name} is no counter"),
+    }
+}
+
+fn slow_down(cluster: &mut Cluster, node: usize, latency_max: Span) {
+    let slow = DiskFaults {
+        latency_max,
+        ..DiskFaults::NONE
+    };
+    cluster.net.world(node).disk(ShardId::ZERO).set_faults(slow);
+}
+
+fn send(cluster: &mut Cluster, node: usize, topic: &str, value: &[u8]) -> Asked {
+    let request = produce_of(topic, 0, -1, batch_of(value));
+    cluster.ask_later(node, &request, 9).expect("it is up")
+}
+
+/// Takes those out that are acknowledged by now.
+fn keep_waiting(cluster: &mut Cluster, asked: &mut Vec<Asked>) {
+    asked.retain(|asked| match cluster.reply::<ProduceRequest>(*asked) {
+        Reply::Pending => true,
+        Reply::Lost => panic!("a connection has ended"),
+        Reply::Came(told) => {
+            assert_eq!(told.responses[0].partition_responses[0].error_code, 0);
+            false
+        }
+    });
+}
+
+fn until_acknowledged(cluster: &mut Cluster, mut asked: Vec<Asked>) {
+    cluster.until("all is acknowledged", |cluster| {
+        keep_waiting(cluster, &mut asked);
+        asked.is_empty()
+    });
+}
+
+/// They take all room in its journal as soon as there is some. If they came first, it would confirm
+/// nothing for as long as they go on, and be put out of sync.
+#[test]
+fn a_follower_takes_its_leaders_records_before_those_of_its_own_producers() {
+    const BATCH_BYTES: u64 = 1_000_000;
+    let (mut cluster, leader) = with_topic(15);
+    let follower = (leader + 1) % NODES;
+    let mut request = creation("its-own", -1, &[]);
+    let here = vec![NodeId(follower as u16).broker_id().into()];
+    let here = CreatableReplicaAssignment::default().with_broker_ids(here);
+    request.topics[0].assignments = vec![here];
+    assert_eq!(cluster.create(&request), Ok(1));
+    cluster.set_of("its-own", 0);
+    slow_down(&mut cluster, follower, Span::millis(20));
+    let (room, large) = (
+        STAGED_BYTES_MAX.0 / BATCH_BYTES,
+        vec![7; BATCH_BYTES as usize],
+    );
+    let own = (0..room * 4).map(|_| send(&mut cluster, follower, "its-own", &large));
+    let mut own: Vec<Asked> = own.collect();
+    cluster.until("its journal is full", |cluster| {
+        let staged = counted(cluster, follower, "thalweg_journal_staged_bytes_total");
+        let written = counted(cluster, follower, "thalweg_journal_written_bytes_total");
+        staged.saturating_sub(written) > STAGED_BYTES_MAX.0 - 3 * BATCH_BYTES
+    });
+    cluster.pass(Span::millis(20));
+
+    let followed = send(&mut cluster, leader, TOPIC, b"one");
+    until_acknowledged(&mut cluster, vec![followed]);
+
+    keep_waiting(&mut cluster, &mut own);
+    assert!(own.len() as u64 > room, "only {} came later", own.len());
+    assert!(cluster.set_of(TOPIC, 0).is_whole());
+}
+
+/// Its disk is busy while they come, each in a write group of its own.
+#[test]
+fn a_follower_flushes_once_for_all_groups_of_two_leaders() {
+    let mut cluster = Cluster::formed(16);
+    cluster.create_topic(0, TOPIC, 6);
+    let led_by = |leader| (0..6).find(|it| cluster.set_of(TOPIC, *it).leader == Some(leader));
+    let partitions = [NodeId(0), NodeId(1)].map(led_by);
+    let write = |cluster: &mut Cluster, leader: usize| {
+        let partition = partitions[leader].expect("each leads some") as i32;
+        let request = produce_of(TOPIC, partition, -1, batch_of(b"a record"));
+        let asked = cluster.ask_later(leader, &request, 9).expect("it is up");
+        cluster.pass(Span::millis(3));
+        asked
+    };
+    // They are counted as they begin.
+    let flushes = |cluster: &mut Cluster| {
+        [0, 1, 2].map(|node| counted(cluster, node, "thalweg_journal_flushes_total"))
+    };
+    let round = |_| {
+        cluster.pass(Span::seconds(1));
+        slow_down(&mut cluster, 2, Span::seconds(1));
+        let first = (0..JOURNAL_GROUPS_IN_FLIGHT).map(|_| write(&mut cluster, 0));
+        let mut asked: Vec<Asked> = first.collect();
+        slow_down(&mut cluster, 2, DiskFaults::NONE.latency_max);
+        let before = flushes(&mut cluster);
+
+        asked.extend([0, 1, 0, 1, 0, 1].map(|leader| write(&mut cluster, leader)));
+        until_acknowledged(&mut cluster, asked);
+
+        let after = flushes(&mut cluster);
+        let [one, other, follower] = [0, 1, 2].map(|node| after[node] - before[node]);
+        assert!(one >= 3 && other >= 3, "{one} and {other} groups");
+        follower
+    };
+    let counts: Vec<u64> = (0..3).map(round).collect();
+
+    // By chance a slow write may end before the last record has come.
+    assert_eq!(counts.iter().min(), Some(&1), "{counts:?}");
 }
