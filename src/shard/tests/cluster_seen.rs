@@ -1,10 +1,15 @@
 //! What nodes of a cluster tell of it, to metrics and to clients who ask.
 
 use super::cluster::Cluster;
-use crate::base::{Reading, ReadingValue, ShardId};
+use super::{batch_of, creation, produce_of};
+use crate::base::{Reading, ReadingValue, ShardId, Span};
 use crate::runtime::Machine;
+use crate::runtime::sim::DiskFaults;
 
-/// One metric's value of each node that is up.
+/// Node 2, as the others name it.
+const THIRD: Option<&str> = Some("2000");
+
+/// One metric's value of each node that is up; a time is in nanoseconds.
 fn told(cluster: &mut Cluster, name: &str) -> Vec<u64> {
     told_of(cluster, name, None)
 }
@@ -22,7 +27,8 @@ fn told_of(cluster: &mut Cluster, name: &str, of: Option<&str>) -> Vec<u64> {
         };
         values.extend(all.iter().find(is_meant).map(|own| match own.value {
             ReadingValue::Whole(value) => value,
-            _ => panic!("{name} is no whole number"),
+            ReadingValue::Seconds(span) => span.0,
+            ReadingValue::Spread(_) => panic!("{name} is no single number"),
         }));
     }
     values
@@ -68,10 +74,7 @@ fn one_node_less_is_told_by_the_others_until_it_is_back() {
 
     assert_eq!(sum(&mut cluster, "thalweg_fenced_brokers"), 1);
     assert_eq!(sum(&mut cluster, "thalweg_under_min_isr_partitions"), 0);
-    assert_eq!(
-        told_of(&mut cluster, "thalweg_peer_up", Some("2000")),
-        [0, 0]
-    );
+    assert_eq!(told_of(&mut cluster, "thalweg_peer_up", THIRD), [0, 0]);
     assert!(sum(&mut cluster, "thalweg_leader_changes_total") > 0);
     assert!(changes > 0);
 
@@ -91,4 +94,95 @@ fn with_two_of_three_gone_nobody_leads_the_metadata_for_long() {
     cluster.until("the last one knows that it does not lead", |cluster| {
         told(cluster, "thalweg_active_controller") == [0]
     });
+}
+
+#[test]
+fn partitions_below_their_minimum_and_without_a_leader_are_counted_until_the_node_is_back() {
+    let mut cluster = Cluster::formed(74);
+    cluster.create_topic(0, "needs-two", 6);
+    let strict = creation("needs-three", 5, &[("min.insync.replicas", "3")]);
+    assert_eq!(cluster.create(&strict), Ok(3));
+    let mut single = creation("on-one-node-each", 9, &[]);
+    single.topics[0].replication_factor = 1;
+    assert_eq!(cluster.create(&single), Ok(1));
+    cluster.until_whole();
+    let names = [
+        "thalweg_under_min_isr_partitions",
+        "thalweg_offline_partitions",
+    ];
+
+    cluster.kill(2);
+    cluster.until_given_up(2);
+    cluster.pass(Span::seconds(1));
+
+    assert_eq!(names.map(|name| sum(&mut cluster, name)), [5, 3]);
+    cluster.boot(2);
+    cluster.until_whole();
+    assert_eq!(names.map(|name| sum(&mut cluster, name)), [0, 0]);
+}
+
+fn slow_down_the_third(cluster: &mut Cluster, latency_max: Span) {
+    let slow = DiskFaults {
+        latency_max,
+        ..DiskFaults::NONE
+    };
+    cluster.net.world(2).disk(ShardId::ZERO).set_faults(slow);
+}
+
+/// Node 0 has the record on its disk after this.
+fn write(cluster: &mut Cluster, topic: &str, partition: u32, bytes: usize) {
+    let request = produce_of(topic, partition as i32, 1, batch_of(&vec![7; bytes]));
+    let told = cluster.ask(0, &request, 9);
+    assert_eq!(told.responses[0].partition_responses[0].error_code, 0);
+}
+
+#[test]
+fn a_leader_tells_how_much_a_follower_with_a_slow_disk_owes_and_since_when() {
+    let mut cluster = Cluster::formed(75);
+    let topic = cluster.topic_led_by(0);
+    cluster.pass(Span::seconds(1));
+    let names = [
+        "thalweg_follower_owed_bytes",
+        "thalweg_follower_owed_seconds",
+    ];
+    let owed = |cluster: &mut Cluster, by| names.map(|name| told_of(cluster, name, by)[0]);
+    assert_eq!(owed(&mut cluster, THIRD), [0, 0]);
+    slow_down_the_third(&mut cluster, Span::seconds(1_000_000));
+
+    write(&mut cluster, &topic, 0, 1_000);
+    cluster.pass(Span::millis(500));
+
+    let [bytes, time] = owed(&mut cluster, THIRD);
+    assert!((1_000..1_200).contains(&bytes), "{bytes}");
+    // By the clock of its last turn.
+    let expected = Span::millis(400)..Span::millis(510);
+    assert!(expected.contains(&Span(time)), "{time}");
+    assert_eq!(owed(&mut cluster, Some("1000")), [0, 0]);
+}
+
+#[test]
+fn a_leader_tells_of_how_many_partitions_a_follower_lacks_records_until_it_has_them() {
+    let mut cluster = Cluster::formed(76);
+    cluster.create_topic(0, "t", 12);
+    cluster.until_whole();
+    let led = (0..12).filter(|partition| cluster.leader(0, "t", *partition) == Some(0));
+    let written: Vec<u32> = led.take(3).collect();
+    cluster.kill(2);
+    cluster.until_given_up(2);
+    for partition in written.repeat(5) {
+        write(&mut cluster, "t", partition, 3_000);
+    }
+    let behind =
+        |cluster: &mut Cluster| told_of(cluster, "thalweg_follower_behind_partitions", THIRD);
+
+    slow_down_the_third(&mut cluster, Span::millis(50));
+    cluster.boot(2);
+    let mut most = 0;
+    cluster.until("it has all", |cluster| {
+        most = most.max(behind(cluster).iter().sum());
+        cluster.is_whole()
+    });
+
+    assert_eq!(most, 3);
+    assert_eq!(behind(&mut cluster), [0, 0]);
 }
