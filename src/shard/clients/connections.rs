@@ -396,7 +396,6 @@ impl Connections {
             Farewell::NotDue => false,
             // Its time may be over in the next turn.
             Farewell::Held => return touch(&mut self.touched, id, connection),
-            Farewell::Due if connection.draining => false,
             Farewell::Due => {
                 self.parted_at = Some(now);
                 timers.set(now + COMEBACK_PAUSE, Timer::Comeback);

@@ -193,6 +193,11 @@ impl Inbound {
         })
     }
 
+    /// Nothing that was sent is left to be read.
+    pub fn is_read(&self) -> bool {
+        !self.has_partial_frame() && !self.has_whole_frame()
+    }
+
     /// The size class of the next frame, as far as its length is known.
     pub fn next_frame_size(&self) -> FrameSize {
         let waiting = self.block.as_ref().map(Block::filled_bytes);

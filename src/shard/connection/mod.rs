@@ -261,12 +261,7 @@ impl Connection {
 
     /// Only fetches are outstanding, if anything, and those wait for data.
     pub fn awaits_only_data(&self) -> bool {
-        self.in_flight() == self.waiting_fetches.len() && self.is_read()
-    }
-
-    /// Nothing that was sent is left to be read.
-    fn is_read(&self) -> bool {
-        !self.inbound.has_partial_frame() && !self.inbound.has_whole_frame()
+        self.in_flight() == self.waiting_fetches.len() && self.inbound.is_read()
     }
 
     /// It closes once it has its replies. Its client may be sending the next request, and must get
@@ -282,11 +277,11 @@ impl Connection {
     }
 
     /// `parted_at`: when this shard has last ended a connection to send its client on.
-    pub fn farewell(&self, parted_at: Option<Ticks>, now: Ticks) -> Farewell {
+    pub fn farewell(&mut self, parted_at: Option<Ticks>, now: Ticks) -> Farewell {
         if parted_at.is_some_and(|at| at < self.opened && now < at + COMEBACK_PAUSE) {
             return Farewell::Held;
         }
-        let is_answered = || self.slots.are_ready() && self.is_read();
+        let is_answered = || self.slots.are_ready() && self.inbound.is_read();
         self.parting.farewell(is_answered, now)
     }
 

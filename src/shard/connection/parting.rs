@@ -1,19 +1,18 @@
-//! How librdkafka is sent on to the next leader of a partition, while what it sends is passed on
-//! to that one (`api::produce::passing`).
+//! How librdkafka is sent on to the next leader of a partition (see `api::produce::passing`).
 //!
-//! After a refusal it waits for 100 ms. If it hears of the leader while a request for the partition
-//! is under way, it stands still for a second, and it sends the next request as soon as it has an
-//! answer. So its answers are held back until there is one for every request. They leave together
-//! with the end of the connection: then it has nothing under way, and can send nothing more. A
-//! request that crosses them costs it the 100 ms, no more.
+//! If it hears of that one while a request for the partition is under way, it stands still for a
+//! second. So its answers are held back until there is one for every request. After a refusal it
+//! then waits for `retry.backoff.ms`, 100 by default. After any other answer it would send the next
+//! request at once: so those leave together with the end of the connection. A request that crosses
+//! them is sent again like a refused one.
 
 use crate::base::{Span, Ticks};
 
 /// It has five requests under way at most, so all are answered soon, unless one waits for replicas.
 const HOLD_MAX: Span = Span::millis(100);
-/// It pauses between two connections to one broker: for 100 ms, doubled each time. Its other
-/// partitions would wait for that, so a younger connection is not ended.
-const AGE_MIN: Span = Span::millis(250);
+/// It may pause for so long between two connections to one broker (`reconnect.backoff.max.ms`), and
+/// its other partitions would wait.
+const AGE_MIN: Span = Span::seconds(10);
 /// It is back sooner than its other threads have taken in the last answers, and would send to this
 /// node again. So who connects within this time after an end has its first reply when it is over.
 pub const COMEBACK_PAUSE: Span = Span::millis(10);
@@ -25,12 +24,14 @@ const REFUSAL_PAUSE: Span = Span::seconds(1);
 pub struct Parting {
     refused_at: Option<Ticks>,
     held_since: Option<Ticks>,
+    /// The replies that are held are its last.
+    ends: bool,
 }
 
 /// What becomes of a connection and its replies in this turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Farewell {
-    /// Nothing unusual.
+    /// Those that are ready leave, as always.
     NotDue,
     /// No reply leaves yet.
     Held,
@@ -39,10 +40,6 @@ pub enum Farewell {
 }
 
 impl Parting {
-    pub fn refused(&mut self, now: Ticks) {
-        self.refused_at = Some(now);
-    }
-
     /// Whether a batch is passed on rather than refused. `stays`: this node does, and the client
     /// may come again. After a refusal it sends that batch again, and no later one may overtake it.
     pub fn may_pass(&self, opened: Ticks, stays: bool, now: Ticks) -> bool {
@@ -50,17 +47,33 @@ impl Parting {
         self.refused_at.is_none_or(is_in_order) && (!stays || now.since(opened) >= AGE_MIN)
     }
 
+    /// `is_repeatable`: of other batches there may be any number under way, and nobody waits for
+    /// their answers.
+    pub fn refused(&mut self, is_repeatable: bool, now: Ticks) {
+        self.refused_at = Some(now);
+        if is_repeatable {
+            self.held_since.get_or_insert(now);
+        }
+    }
+
     /// A batch that was passed on has its answer.
-    pub fn begin(&mut self, now: Ticks) {
+    pub fn passed(&mut self, now: Ticks) {
         self.held_since.get_or_insert(now);
+        self.ends = true;
     }
 
     /// `is_answered`: whether there is a reply to everything that has come.
-    pub fn farewell(&self, is_answered: impl FnOnce() -> bool, now: Ticks) -> Farewell {
-        match self.held_since {
-            None => Farewell::NotDue,
-            Some(since) if now.since(since) >= HOLD_MAX || is_answered() => Farewell::Due,
-            Some(_) => Farewell::Held,
+    pub fn farewell(&mut self, is_answered: impl FnOnce() -> bool, now: Ticks) -> Farewell {
+        let Some(since) = self.held_since else {
+            return Farewell::NotDue;
+        };
+        if now.since(since) < HOLD_MAX && !is_answered() {
+            return Farewell::Held;
+        }
+        self.held_since = None;
+        match self.ends {
+            true => Farewell::Due,
+            false => Farewell::NotDue,
         }
     }
 }
@@ -76,21 +89,33 @@ mod tests {
     #[test]
     fn replies_wait_for_each_other_but_not_for_long() {
         let mut parting = Parting::default();
-        assert_eq!(parting.farewell(|| true, at(5_000)), Farewell::NotDue);
+        assert_eq!(parting.farewell(|| false, at(0)), Farewell::NotDue);
 
-        parting.begin(at(5_000));
-        parting.begin(at(5_050));
+        parting.passed(at(0));
+        parting.passed(at(50));
 
-        assert_eq!(parting.farewell(|| false, at(5_099)), Farewell::Held);
-        assert_eq!(parting.farewell(|| true, at(5_099)), Farewell::Due);
-        assert_eq!(parting.farewell(|| false, at(5_100)), Farewell::Due);
+        assert_eq!(parting.farewell(|| false, at(99)), Farewell::Held);
+        assert_eq!(parting.farewell(|| false, at(100)), Farewell::Due);
+    }
+
+    #[test]
+    fn refusals_leave_together_and_the_connection_stays() {
+        let mut parting = Parting::default();
+        parting.refused(false, at(0));
+        assert_eq!(parting.farewell(|| false, at(0)), Farewell::NotDue);
+
+        parting.refused(true, at(0));
+
+        assert_eq!(parting.farewell(|| false, at(1)), Farewell::Held);
+        assert_eq!(parting.farewell(|| true, at(2)), Farewell::NotDue);
+        assert_eq!(parting.farewell(|| false, at(3)), Farewell::NotDue);
     }
 
     #[test]
     fn a_new_connection_is_refused_and_kept_unless_the_node_stops() {
         let parting = Parting::default();
-        assert!(!parting.may_pass(at(0), true, at(249)));
-        assert!(parting.may_pass(at(0), true, at(250)));
+        assert!(!parting.may_pass(at(0), true, at(9_999)));
+        assert!(parting.may_pass(at(0), true, at(10_000)));
         assert!(parting.may_pass(at(0), false, at(1)));
     }
 
@@ -98,7 +123,7 @@ mod tests {
     fn nothing_is_passed_on_for_a_while_after_a_refusal() {
         let mut parting = Parting::default();
 
-        parting.refused(at(10));
+        parting.refused(false, at(10));
 
         assert!(!parting.may_pass(at(0), false, at(1_009)));
         assert!(parting.may_pass(at(0), false, at(1_010)));

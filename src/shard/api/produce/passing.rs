@@ -81,12 +81,14 @@ impl Shard {
         if let Some(heirs) = self.heirs_of(&call) {
             return self.pass_on(call, heirs);
         }
-        let client = self.clients.connections.get_mut(call.context.connection);
-        let is_refused = call.parts.iter().any(Part::is_led_elsewhere);
-        if let Some(client) = client.filter(|_| is_refused || call.was_passed) {
-            match is_refused {
-                true => client.parting.refused(self.turn.now.ticks),
-                false => client.parting.begin(self.turn.now.ticks),
+        let now = self.turn.now.ticks;
+        let refused = call.parts.iter().find(|part| part.is_led_elsewhere());
+        if (refused.is_some() || call.was_passed)
+            && let Some(client) = self.clients.connections.get_mut(call.context.connection)
+        {
+            match refused {
+                Some(part) => client.parting.refused(part.records.is_some(), now),
+                None => client.parting.passed(now),
             }
         }
         self.answer_produce(&call);

@@ -190,7 +190,7 @@ fn a_busy_client_is_refused_nothing_and_hears_of_the_next_leader_with_its_last_a
 fn a_node_that_stays_refuses_a_new_connection_rather_than_end_it() {
     let (mut cluster, leader, _) = start(3);
     let other = (leader + 1) % super::NODES;
-    let [new, old] = [Span::millis(0), Span::millis(300)].map(|age| {
+    let [new, old] = [Span::millis(0), Span::seconds(10)].map(|age| {
         let end = (other, cluster.net.world(other).connect().expect("it is up"));
         introduce(&mut cluster, end);
         cluster.pass(age);
