@@ -1,6 +1,6 @@
 //! What a node knows of another: whether there is a link, and when it was last heard.
 
-use crate::base::{Seldom, Span, Ticks};
+use crate::base::{Seldom, ShardId, Span, Ticks};
 use crate::runtime::ConnectionId;
 
 use super::claim::Claim;
@@ -41,8 +41,13 @@ pub struct Contact {
     pub(super) is_dialled: bool,
     pub(super) dial_at: Ticks,
     pub(super) dial_wait: Span,
+    /// Dials in a row that were taken by a shard of a lower number than this one's.
+    pub(super) misses: u32,
 }
 
+/// A node that has shard `n` answers one dial in `n + 1` with that or a higher one, at least. That
+/// it fails to for 16 times as many happens once in nine million times.
+const MISSES_PER_SHARD_MAX: u32 = 16;
 /// Within this time a node that lives has dialled one that has just started.
 const COPY_WAIT: Span = Span::millis(300);
 /// A node whose link has ended is in doubt for one second. By then another node leads in its place,
@@ -85,6 +90,19 @@ impl Contact {
             is_dialled: false,
             dial_at: Ticks(0),
             dial_wait,
+            misses: 0,
+        }
+    }
+
+    /// The shard `met` has taken a dial of `own`, which dials again at once. If the node seems to
+    /// have no shard of that number, the usual wait stays: it may start again with more.
+    pub(super) fn missed(&mut self, met: ShardId, own: ShardId, now: Ticks) {
+        self.misses = match met < own {
+            true => self.misses.saturating_add(1),
+            false => 0,
+        };
+        if self.misses < MISSES_PER_SHARD_MAX * (u32::from(own.0) + 1) {
+            self.dial_at = now;
         }
     }
 

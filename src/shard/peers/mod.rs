@@ -372,7 +372,7 @@ impl Peers {
                     self.stage(id, Stage::Greeted(own));
                     self.end(id);
                     if let Some(contact) = self.contacts.get_mut(&other.from) {
-                        contact.dial_at = now;
+                        contact.missed(ShardId(other.shard), self.shard, now);
                     }
                     self.dial(now);
                     return Ok(());
@@ -439,6 +439,7 @@ impl Peers {
             contact.has_quorum = other.has_quorum;
             contact.hear(now);
             contact.lived = Ticks(0);
+            contact.misses = 0;
             contact.has_ended = false;
             contact.is_dialled = false;
         }
