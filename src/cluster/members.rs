@@ -360,7 +360,12 @@ impl Metadata {
             *led.entry((set.nodes[0], set.shard)).or_default() += self.set_load(set.id);
         }
         let load = |set: &ReplicaSet| (led[&(set.nodes[0], set.shard)], set.id);
-        let is_fit = |set: &&Arc<ReplicaSet>| set.kind == *kind && set.joining.is_none();
+        // A shard has links to those of its number only. Without one to every node, the leader of a
+        // partition could not ask every coordinator of transactions or share groups.
+        let is_linked = |shard| self.nodes.values().all(|shards| shards.contains(&shard));
+        let is_fit = |set: &&Arc<ReplicaSet>| {
+            set.kind == *kind && set.joining.is_none() && is_linked(set.shard)
+        };
         let mut all: Vec<&Arc<ReplicaSet>> = self.sets().filter(is_fit).collect();
         all.sort_by_key(|set| load(set));
         let chosen: Vec<Arc<ReplicaSet>> = match replicas {
