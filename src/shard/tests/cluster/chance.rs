@@ -1,7 +1,9 @@
-//! Three nodes, clients, and whatever may befall them, from one seed.
+//! Three nodes, clients, and whatever may befall them, from one seed. With an odd seed each node
+//! has two shards.
 //!
 //!     cargo test --features faults --lib shard::tests::cluster::chance     a few seeds
 //!     THALWEG_SIM_SEEDS=500 cargo test ...     more
+//!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     the next ones
 //!     THALWEG_SIM_SEED=17 cargo test ...     this one
 
 use std::collections::BTreeSet;
@@ -10,24 +12,43 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::clients::{Committer, Consumer, Producer};
 use super::owners::Owners;
 use super::transactions::{self, Reader, Transactor};
+use super::trusting::Trusting;
 use super::{Cluster, NODES};
-use crate::base::Span;
 use crate::base::plant::plant;
 use crate::base::random::Random;
+use crate::base::{ByteCount, ShardId, Span};
+use crate::runtime::sim::DiskFaults;
 
 const TOPIC: &str = "a-topic";
 const PARTITIONS: i32 = 3;
 const OWNERS: usize = 3;
 const STEP: Span = Span::millis(10);
-/// Seeds that have shown a fault, which is mended.
+/// Seeds that have shown a fault, which is mended. They keep the story in which they did: one shard
+/// per node, and sound disks.
 const FOUND: [u64; 2] = [235, 964];
 /// How long things go wrong.
 const STEPS: u64 = 600;
+/// A full disk is felt only when a segment is: clients fill several of these in a run. Checkpoints,
+/// cleaning and compaction come with them.
+const SEGMENT_BYTES: ByteCount = ByteCount::kib(256);
+/// No file finds room, not even in place of one that is removed.
+const FULL: DiskFaults = DiskFaults {
+    capacity: ByteCount(0),
+    ..DiskFaults::NONE
+};
+/// Most answers take longer than the 1.5 s that a disk is given; all come within the run.
+const HANGS: DiskFaults = DiskFaults {
+    latency_max: Span::seconds(6),
+    ..DiskFaults::NONE
+};
 
 struct Run {
     cluster: Cluster,
     random: Random,
+    /// Decides what befalls disks. None: nothing does.
+    disk_luck: Option<Random>,
     producers: Vec<Producer>,
+    trusting: Trusting,
     consumers: Vec<Consumer>,
     committer: Committer,
     owners: Owners,
@@ -49,7 +70,8 @@ fn a_cluster_keeps_what_it_acknowledged_whatever_happens() {
     if let Some(seed) = number_from("THALWEG_SIM_SEED") {
         return Run::new(seed).run();
     }
-    let seeds = 0..number_from("THALWEG_SIM_SEEDS").unwrap_or(3);
+    let first = number_from("THALWEG_SIM_FIRST").unwrap_or(0);
+    let seeds = first..first + number_from("THALWEG_SIM_SEEDS").unwrap_or(3);
     let seeds = seeds.chain(FOUND);
     let fails = |seed: &u64| {
         println!("seed {seed}");
@@ -80,11 +102,36 @@ fn clients_notice_what_a_bug_does_to_them_within_a_few_seeds() {
     }
 }
 
+/// A whole cluster with the topics of a run, which lie on all of its shards.
+fn cluster_of(seed: u64) -> Cluster {
+    let is_plain = FOUND.contains(&seed);
+    let shards = if is_plain { 1 } else { 1 + (seed % 2) as u16 };
+    let mut cluster = Cluster::down(seed, shards);
+    if !is_plain {
+        cluster.journal.segment_bytes = SEGMENT_BYTES;
+        cluster.journal.reserve_bytes = SEGMENT_BYTES;
+        cluster.journal.chunk_bytes = ByteCount::kib(64);
+    }
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+    if shards > 1 {
+        // Else the three partitions of each topic would all go to the emptiest shard.
+        cluster.create_topic(0, "unused", 1);
+    }
+    for (topic, count) in [
+        (TOPIC, PARTITIONS),
+        (transactions::TOPIC, transactions::PARTITIONS),
+    ] {
+        cluster.create_topic(0, topic, count);
+        let places = (0..count as u32).map(|partition| cluster.place(topic, partition));
+        let used: BTreeSet<ShardId> = places.map(|place| place.shard).collect();
+        assert_eq!(used.len(), usize::from(shards), "shards of {topic}");
+    }
+    cluster
+}
+
 impl Run {
     fn new(seed: u64) -> Self {
-        let mut cluster = Cluster::formed(seed);
-        cluster.create_topic(0, TOPIC, PARTITIONS);
-        cluster.create_topic(0, transactions::TOPIC, transactions::PARTITIONS);
         let mut random = Random::with_seed(seed).fork(11);
         let mut fork = || Random::with_seed(random.next_u64());
         let producers = (0..2 * PARTITIONS).map(|it| Producer::new(TOPIC, it / 2, fork()));
@@ -97,9 +144,11 @@ impl Run {
             consumers,
             readers: readers.collect(),
             owners: Owners::new(TOPIC, OWNERS, fork()),
-            transactor: Transactor::new(fork(), seed % 2 == 1),
+            transactor: Transactor::new(fork(), seed / 2 % 2 == 1),
             committer: Committer::new(TOPIC, "a-group", fork()),
-            cluster,
+            trusting: Trusting::new(TOPIC, (seed % PARTITIONS as u64) as i32, fork()),
+            cluster: cluster_of(seed),
+            disk_luck: (!FOUND.contains(&seed)).then(|| Random::with_seed(seed).fork(12)),
             random,
             story: Vec::new(),
             is_well: false,
@@ -110,9 +159,11 @@ impl Run {
         for _ in 0..STEPS {
             self.step();
             self.befall();
+            self.befall_disk();
         }
         self.tell("all is well again");
         self.cluster.net.heal();
+        (0..NODES).for_each(|node| self.cluster.mend_disks(node));
         self.until("nobody is about to stop", |run| {
             run.cluster.stopping.is_empty()
         });
@@ -122,19 +173,21 @@ impl Run {
             }
         }
         let acked: Vec<i32> = self.producers.iter().map(|it| it.acked).collect();
-        let committed = self.committer.acked;
+        let (committed, trusted) = (self.committer.acked, self.trusting.acked());
         let (ended, owned) = (self.transactor.ended(), self.owners.acked());
         self.until("everybody goes on", |run| {
             let mut producers = run.producers.iter().zip(&acked);
             producers.all(|(it, before)| it.acked >= before + 3)
+                && run.trusting.acked() >= trusted + 3
                 && run.committer.acked >= committed + 3
                 && run.transactor.ended() >= ended + 3
                 && run.owners.acked() >= owned + 3
                 && run.owners.have_all(PARTITIONS)
         });
         self.until("the cluster is whole", |run| run.cluster.is_whole());
-        self.check();
         self.check_transactions();
+        self.cluster.check_replicas();
+        self.check_records();
         let acked: Vec<i32> = self.producers.iter().map(|it| it.acked).collect();
         let offsets = self.committer.acked;
         self.tell(&format!(
@@ -152,6 +205,9 @@ impl Run {
         self.owners.step(cluster);
         self.readers.iter_mut().for_each(|it| it.step(cluster));
         self.transactor.step(cluster);
+        self.trusting.step(cluster);
+        // Later batches would cover up what a cut has left wrong.
+        cluster.check_producers(TOPIC);
     }
 
     fn until(&mut self, what: &str, is_so: impl Fn(&mut Self) -> bool) {
@@ -232,6 +288,32 @@ impl Run {
         self.tell(&format!("node {node} {what} ({other})"));
     }
 
+    /// The disk of one shard gets into trouble, or those of a node are well again.
+    fn befall_disk(&mut self) {
+        let Some(luck) = &mut self.disk_luck else {
+            return;
+        };
+        let node = luck.below(NODES as u64) as usize;
+        let shard = luck.below(self.cluster.shards(node).len() as u64) as u16;
+        let what = match luck.below(500) {
+            // A disk that is new needs room for its first files.
+            0 if self.cluster.is_up(node) => {
+                self.cluster.set_faults(node, shard, FULL);
+                format!("the disk of shard {shard} is full")
+            }
+            1 => {
+                self.cluster.set_faults(node, shard, HANGS);
+                format!("the disk of shard {shard} hangs")
+            }
+            2..=5 => {
+                self.cluster.mend_disks(node);
+                "its disks are well".to_owned()
+            }
+            _ => return,
+        };
+        self.tell(&format!("node {node}: {what}"));
+    }
+
     /// What consumers of committed records saw stays committed, and nothing is torn.
     fn check_transactions(&mut self) {
         self.until("no transaction is open", |run| run.transactor.is_between());
@@ -246,20 +328,15 @@ impl Run {
         }
     }
 
-    fn check(&mut self) {
+    /// The replicas, which are equal, have what clients were promised and have seen.
+    fn check_records(&mut self) {
         for partition in 0..PARTITIONS {
             let stream = self.cluster.place(TOPIC, partition as u32).stream;
-            // The last ones may be on their way to the disk.
-            let mut replicas = Vec::new();
-            self.until("the replicas are equal", |run| {
-                let mut all = (0..NODES).map(|node| run.cluster.on_disk(node, stream));
-                let first = all.next();
-                all.all(|other| Some(other) == first)
-            });
-            for node in 0..NODES {
-                replicas.push(self.cluster.on_disk(node, stream));
+            let records = self.cluster.on_disk(0, stream);
+            if self.trusting.partition() == partition {
+                self.trusting.check(&records);
             }
-            let values: Vec<Vec<u8>> = replicas[0].iter().map(|it| it.2.clone()).collect();
+            let values: Vec<Vec<u8>> = records.into_iter().map(|it| it.2).collect();
             for producer in self
                 .producers
                 .iter()

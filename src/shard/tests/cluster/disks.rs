@@ -25,7 +25,7 @@ const FAILS: DiskFaults = DiskFaults {
 const LARGE: usize = 900_000;
 
 impl Cluster {
-    fn set_faults(&mut self, node: usize, shard: u16, faults: DiskFaults) {
+    pub fn set_faults(&mut self, node: usize, shard: u16, faults: DiskFaults) {
         let disk = self.net.world(node).disk(ShardId(shard));
         disk.set_faults(faults);
     }
@@ -38,6 +38,12 @@ impl Cluster {
             capacity,
             ..DiskFaults::NONE
         });
+    }
+
+    /// What the node's disks are asked from now on goes well.
+    pub fn mend_disks(&mut self, node: usize) {
+        let disks = self.net.world(node).disks();
+        disks.for_each(|disk| disk.set_faults(DiskFaults::NONE));
     }
 
     /// True if all nodes have heard that this one's journal takes nothing.

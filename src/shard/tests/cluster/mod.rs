@@ -6,7 +6,7 @@
 //! about where replicas go, `minimum` about how many must have a record, `isolated` about nodes
 //! that are cut off from the others, `growth` about a single node that becomes one of several;
 //! `planted` has those that must end badly with a bug in the product; `chance` draws many stories
-//! from seeds. Begin at `Cluster`.
+//! from seeds; `replicas` looks at what nodes have, and compares it. Begin at `Cluster`.
 
 mod chance;
 mod clients;
@@ -25,6 +25,7 @@ mod passing;
 mod placing;
 mod planted;
 mod raising;
+mod replicas;
 mod scripted;
 mod shares;
 mod stalls;
@@ -34,6 +35,8 @@ mod streams;
 mod told;
 mod transactional_offsets;
 mod transactions;
+mod trusting;
+mod unequal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,14 +44,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::protocol::Request as Message;
 
-use super::{config, creation, values_in};
+use super::{config, creation};
 use crate::admin::replicas::replicate;
 use crate::base::{NodeId, ShardId, Span, Ticks};
 use crate::cluster::{ListenerAddress, Metadata, PartitionPlace, Recovery, ReplicaSet};
-use crate::journal::{Index, Journal, StreamId};
-use crate::log::{Partitions, PartitionsSettings};
-use crate::runtime::Directory;
-use crate::runtime::block::BlockPool;
+use crate::journal::Settings;
 use crate::runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
 use crate::shard::clients::listeners::ListenState;
 use crate::shard::metadata::controller::Controller;
@@ -85,8 +85,8 @@ pub enum Reply<R> {
 pub struct Cluster {
     pub net: Net<Shard>,
     seed: u64,
-    /// Of each node.
-    shards: u16,
+    /// The sizes of every journal. They are set before the first node starts.
+    journal: Settings,
     /// Nodes whose process may end by itself, and the exit codes of those that did.
     pub may_end: Vec<usize>,
     pub ended: BTreeMap<usize, u8>,
@@ -129,11 +129,17 @@ impl Cluster {
 
     /// None of the nodes runs yet.
     pub fn down(seed: u64, shards: u16) -> Self {
+        Self::down_with(seed, [shards; NODES])
+    }
+
+    /// The same, with a number of shards for each node.
+    pub fn down_with(seed: u64, shards: [u16; NODES]) -> Self {
         if std::env::var_os("THALWEG_SIM_LOG").is_some() {
             let _ = tracing_subscriber::fmt().with_test_writer().try_init();
         }
         let world = |node| {
             let seed = seed.wrapping_mul(NODES as u64).wrapping_add(node);
+            let shards = shards[node as usize % NODES];
             let mut world = World::new(seed, shards, DiskFaults::NONE);
             world.nodes_port = Some(PEER_PORT);
             world
@@ -141,7 +147,7 @@ impl Cluster {
         Self {
             net: Net::new(seed, (0..=ELSEWHERE as u64).map(world).collect()),
             seed,
-            shards,
+            journal: config(1).journal,
             may_end: Vec::new(),
             ended: BTreeMap::new(),
             secrets: ("a secret", None),
@@ -171,7 +177,7 @@ impl Cluster {
     pub fn boot_at(&mut self, place: usize, node: usize, is_one: bool) -> Result<(), ShardError> {
         self.processes += 1;
         let process = self.processes;
-        let incarnation = 1 + self.wiped[node];
+        let (journal, cores) = (self.journal_of(node), self.shards(place).len());
         let host = |other: usize| match other == node {
             true => format!("node-{place}"),
             false => format!("node-{other}"),
@@ -191,7 +197,7 @@ impl Cluster {
             port: PEER_PORT,
             process,
             listeners: vec![listener],
-            journals: vec![incarnation; usize::from(self.shards)],
+            journals: vec![journal.incarnation; cores],
             secret: self.secrets.0.into(),
             other_secret: self.secrets.1.map(Into::into),
             recovery: self
@@ -200,14 +206,13 @@ impl Cluster {
                 .filter(|(of, _)| *of == node)
                 .map(|it| it.1),
         });
-        let (world, shards) = (self.net.world(place), self.shards);
-        let cores = usize::from(shards);
+        let world = self.net.world(place);
         let made = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
-            let mut config = config(shards);
+            let mut config = config(cores as u16);
             config.node = NodeId(node as u16);
             config.cluster_id = format!("cluster-{process}");
             config.addresses = Addresses::of_one(&host(node), 9092);
-            config.journal.incarnation = incarnation;
+            config.journal = journal;
             if is_one {
                 config.cluster = Some(cluster.clone());
                 replicate(Arc::make_mut(&mut config.broker), NODES);
@@ -218,6 +223,18 @@ impl Cluster {
             BootFailure::Refused(_, error) => error,
             BootFailure::Died => unreachable!("no death was asked for"),
         })
+    }
+
+    fn journal_of(&self, node: usize) -> Settings {
+        Settings {
+            incarnation: 1 + self.wiped[node],
+            ..self.journal
+        }
+    }
+
+    pub fn shards(&mut self, node: usize) -> Vec<ShardId> {
+        let count = self.net.world(node).disks().count();
+        (0..count as u16).map(ShardId).collect()
     }
 
     /// The process dies; its machine lives, and tells the others.
@@ -244,11 +261,13 @@ impl Cluster {
         others.for_each(|other| self.net.cut(node, other));
     }
 
-    /// A node that is down gets an empty disk.
+    /// A node that is down gets empty disks.
     pub fn wipe(&mut self, node: usize) {
         self.wiped[node] += 1;
         let seed = self.seed + self.wiped[node];
-        *self.net.world(node).disk(ShardId::ZERO) = SimDisk::new(seed, DiskFaults::NONE);
+        for (shard, disk) in (0..).zip(self.net.world(node).disks()) {
+            *disk = SimDisk::new(seed ^ (shard << 32), DiskFaults::NONE);
+        }
     }
 
     pub fn is_up(&mut self, node: usize) -> bool {
@@ -314,14 +333,19 @@ impl Cluster {
             facts.collect::<Vec<_>>()
         });
         let mut lines = format!("node {node}: {listeners:?}\n  {quorum:?}\n  {links:?}");
-        let nodes = machine.nodes.as_ref();
-        lines += &nodes.map_or_else(String::new, |nodes| nodes.replicator.state());
-        let Some(known) = machine.known_metadata() else {
+        for shard in self.shards(node) {
+            let machine = self.net.world(node).machine(shard);
+            let nodes = machine.and_then(|machine| machine.nodes.as_ref());
+            lines += &nodes.map_or_else(String::new, |nodes| nodes.replicator.state());
+        }
+        let Some(known) = self.metadata(node) else {
             return lines;
         };
         lines += &format!("\n  version {}", known.version());
         for (node, _) in known.nodes() {
-            let member = known.member(node).map(|it| (it.process, it.state));
+            let member = known
+                .member(node)
+                .map(|it| (it.process, it.state, &it.troubled));
             lines += &format!("\n  {node:?} {member:?}");
         }
         for set in known.sets().filter(|set| set.nodes.len() == NODES) {
@@ -478,52 +502,7 @@ impl Cluster {
         let response = self.ask(node, &creation(name, partitions, &[]), 7);
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     }
-
-    /// The records of a partition that would be on a node's disk if its power failed now. None, if
-    /// some would be lost before others.
-    pub fn on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Record> {
-        let slices = self.with_journal(node, |journal, directory| {
-            let (first, _) = journal.range(stream)?;
-            journal.read_at_boot(directory, stream, first).ok()
-        });
-        let records = slices.into_iter().flatten().flat_map(|slice| {
-            let (Index(first), epoch) = (slice.head.first, slice.head.term.0);
-            let values = values_in(Some(&slice.payload)).into_iter();
-            (first..)
-                .zip(values)
-                .map(move |(offset, value)| (offset, epoch, value))
-        });
-        records.collect()
-    }
-
-    /// Opens a copy of the node's journal, as it would be if its power failed now.
-    pub fn with_journal<T>(
-        &mut self,
-        node: usize,
-        look: impl FnOnce(&mut Journal, &mut dyn Directory) -> T,
-    ) -> T {
-        let world = self.net.world(node);
-        let now = world.clocks();
-        let mut disk = world.disk(ShardId::ZERO).copy_with_fate(7);
-        disk.cut_power();
-        let mut directory = disk.directory(BlockPool::default(), None);
-        let mut settings = config(1).journal;
-        settings.incarnation = 1 + self.wiped[node];
-        let mut partitions = Partitions::new(PartitionsSettings::default(), now);
-        let pool = BlockPool::default();
-        let journal = Journal::open(settings, &mut directory, pool, now, &mut partitions);
-        let mut journal = journal.expect("the journal opens");
-        look(&mut journal, &mut directory)
-    }
-
-    pub fn values_on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Vec<u8>> {
-        let records = self.on_disk(node, stream);
-        records.into_iter().map(|(_, _, value)| value).collect()
-    }
 }
-
-/// Offset, leader epoch, value.
-type Record = (i64, i32, Vec<u8>);
 
 /// Time from now on.
 pub fn after(cluster: &Cluster, span: Span) -> Ticks {

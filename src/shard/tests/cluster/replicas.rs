@@ -1,0 +1,340 @@
+//! What nodes have of partitions, on their disks and in memory, and the replica check: all have the
+//! same records, epochs and producer state.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+
+use super::clients::Committer;
+use super::scripted::{TOPIC, with_topic};
+use super::{Cluster, NODES};
+use crate::base::plant::plant;
+use crate::base::random::Random;
+use crate::base::{NodeId, Now, ShardId, Span};
+use crate::cluster::{Metadata, PartitionPlace};
+use crate::groups::OFFSETS_TOPIC;
+use crate::journal::{EntryHead, Index, Journal, Slice, Snapshots, StreamId};
+use crate::log::{History, Partitions, PartitionsSettings, ProducerFacts};
+use crate::runtime::Directory;
+use crate::runtime::block::BlockPool;
+use crate::shard::tests::{produce_of, values_in};
+use crate::wire::batch::{BatchBuilder, records};
+
+/// Offset, leader epoch, value.
+pub type Record = (i64, i32, Vec<u8>);
+
+/// What a start would find of a partition.
+struct Stored {
+    batches: Vec<(EntryHead, Bytes)>,
+    producers: Vec<ProducerFacts>,
+}
+
+/// A partition whose replicas are compared.
+struct Subject {
+    name: String,
+    place: PartitionPlace,
+    /// Those that have it.
+    nodes: Vec<usize>,
+    /// Each replica compacts when it sees fit, so their batches differ.
+    is_compacted: bool,
+}
+
+impl Cluster {
+    /// The records of a partition that would be on a node's disk if its power failed now. None, if
+    /// some would be lost before others.
+    pub fn on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Record> {
+        let slices = self.shards(node).into_iter().find_map(|shard| {
+            self.with_journal_of(node, shard, |journal, directory, _| {
+                read(journal, directory, stream)
+            })
+        });
+        let records = slices.into_iter().flatten().flat_map(|slice| {
+            let (Index(first), epoch) = (slice.head.first, slice.head.term.0);
+            let values = values_in(Some(&slice.payload)).into_iter();
+            (first..)
+                .zip(values)
+                .map(move |(offset, value)| (offset, epoch, value))
+        });
+        records.collect()
+    }
+
+    pub fn values_on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Vec<u8>> {
+        let records = self.on_disk(node, stream);
+        records.into_iter().map(|(_, _, value)| value).collect()
+    }
+
+    /// As `with_journal_of`, for shard 0.
+    pub fn with_journal<T>(
+        &mut self,
+        node: usize,
+        look: impl FnOnce(&mut Journal, &mut dyn Directory) -> T,
+    ) -> T {
+        self.with_journal_of(node, ShardId::ZERO, |journal, directory, _| {
+            look(journal, directory)
+        })
+    }
+
+    /// Opens a copy of a shard's journal, as it would be if its power failed now, with the
+    /// partitions that a start would make of it.
+    pub fn with_journal_of<T>(
+        &mut self,
+        node: usize,
+        shard: ShardId,
+        look: impl FnOnce(&mut Journal, &mut dyn Directory, &Partitions) -> T,
+    ) -> T {
+        let settings = self.journal_of(node);
+        let world = self.net.world(node);
+        let now = world.clocks();
+        let mut disk = world.disk(shard).copy_with_fate(7);
+        disk.cut_power();
+        let mut directory = disk.directory(BlockPool::default(), None);
+        let mut partitions = Partitions::new(PartitionsSettings::default(), now);
+        let pool = BlockPool::default();
+        let journal = Journal::open(settings, &mut directory, pool, now, &mut partitions);
+        let mut journal = journal.expect("the journal opens");
+        look(&mut journal, &mut directory, &partitions)
+    }
+
+    /// The replica check, of every partition of every topic, the internal ones too. The cluster is
+    /// whole, and no client writes any more.
+    #[track_caller]
+    pub fn check_replicas(&mut self) {
+        let all = subjects(self.metadata(0).expect("it is up"));
+        self.until("every replica has committed all that it has", |cluster| {
+            let is_settled = |it: &Subject| {
+                let mut nodes = it.nodes.iter();
+                nodes.all(|node| cluster.is_settled(*node, it.place))
+            };
+            all.iter().all(is_settled)
+        });
+        let stored: Vec<_> = (0..NODES).map(|node| self.stored(node, &all)).collect();
+        for subject in &all {
+            for node in subject.nodes.iter().copied() {
+                let nodes = [subject.nodes[0], node];
+                let pair = nodes.map(|node| &stored[node][&subject.place.stream]);
+                self.compare(subject, nodes, pair);
+            }
+        }
+    }
+
+    #[track_caller]
+    fn compare(&mut self, subject: &Subject, nodes: [usize; 2], stored: [&Stored; 2]) {
+        let (place, which) = (subject.place, format!("{} on {nodes:?}", subject.name));
+        let [first, other] = stored;
+        if subject.is_compacted {
+            assert_eq!(first.newest(), other.newest(), "other records: {which}");
+        } else {
+            for at in 0..first.batches.len().max(other.batches.len()) {
+                let [first, other] = stored.map(|it| it.batches.get(at));
+                assert_eq!(first, other, "other records: {which}");
+            }
+            let [first, other] = nodes.map(|node| self.snapshot(node, place));
+            assert_eq!(first, other, "other producer state or epochs: {which}");
+        }
+        let [first, other] = nodes.map(|node| self.history(node, place));
+        assert_eq!(first, other, "other offsets or epochs: {which}");
+        let running = self.producers(nodes[1], place);
+        for stored in stored {
+            let found = Some(&stored.producers);
+            assert_eq!(
+                running.as_ref(),
+                found,
+                "other producer state at a start: {which}"
+            );
+        }
+    }
+
+    /// At any time: replicas whose last batch is the same have the same log, and so must know the
+    /// same of its producers.
+    #[track_caller]
+    pub fn check_producers(&mut self, topic: &str) {
+        let places = (0..NODES).find_map(|node| self.metadata(node)?.topic(topic).cloned());
+        for place in places.iter().flat_map(|topic| topic.partitions()) {
+            let mut seen = BTreeMap::new();
+            for node in 0..NODES {
+                let Some(history) = self.history(node, place) else {
+                    continue;
+                };
+                let last = (history.end, history.epochs.last().map(|(epoch, _)| *epoch));
+                let own = self.producers(node, place);
+                let first = seen.entry(last).or_insert_with(|| own.clone());
+                assert_eq!(*first, own, "other producer state: {place:?} on {node}");
+            }
+        }
+    }
+
+    /// None: the node is down, or has no such replica yet.
+    fn history(&mut self, node: usize, place: PartitionPlace) -> Option<History> {
+        let partitions = &self.net.world(node).machine(place.shard)?.owner.partitions;
+        let histories = partitions.histories(partitions.set_of(place.stream)?);
+        histories.into_iter().find(|it| it.stream == place.stream)
+    }
+
+    fn is_settled(&mut self, node: usize, place: PartitionPlace) -> bool {
+        let Some(machine) = self.net.world(node).machine(place.shard) else {
+            return false;
+        };
+        let owner = &machine.owner;
+        let facts = owner.partitions.facts(&owner.journal, place.stream);
+        facts.is_some_and(|facts| facts.high_watermark == facts.end)
+    }
+
+    /// All that a running node knows of a partition's epochs, producers and transactions; and how
+    /// far it has compacted, which is its own affair.
+    fn snapshot(&mut self, node: usize, place: PartitionPlace) -> Vec<u8> {
+        let machine = self.net.world(node).machine(place.shard);
+        let partitions = &machine.expect("it is up").owner.partitions;
+        let mut state = Vec::new();
+        partitions.snapshot(place.stream, &mut state);
+        state
+    }
+
+    fn producers(&mut self, node: usize, place: PartitionPlace) -> Option<Vec<ProducerFacts>> {
+        let world = self.net.world(node);
+        let partitions = &world.machine(place.shard)?.owner.partitions;
+        Some(producers_in(partitions, place.stream, world.clocks()))
+    }
+
+    /// Each journal is opened once: that is what takes time.
+    fn stored(&mut self, node: usize, all: &[Subject]) -> BTreeMap<StreamId, Stored> {
+        let now = self.net.world(node).clocks();
+        let mut found = BTreeMap::new();
+        for shard in self.shards(node) {
+            self.with_journal_of(node, shard, |journal, directory, partitions| {
+                for Subject { place, .. } in all.iter().filter(|it| it.place.shard == shard) {
+                    let slices = read(journal, directory, place.stream).into_iter().flatten();
+                    let stored = Stored {
+                        batches: slices.map(|slice| (slice.head, slice.payload)).collect(),
+                        producers: producers_in(partitions, place.stream, now),
+                    };
+                    found.insert(place.stream, stored);
+                }
+            });
+        }
+        found
+    }
+}
+
+impl Stored {
+    /// Offset, epoch and value of each key that is not deleted: what compaction must leave.
+    fn newest(&self) -> BTreeMap<Option<Bytes>, (i64, i32, Bytes)> {
+        let mut newest = BTreeMap::new();
+        for (head, batch) in self.batches.iter().filter(|(head, _)| !head.is_hole()) {
+            for record in records(batch, 64 << 20).expect("a whole batch") {
+                let record = record.expect("a whole record");
+                match record.value {
+                    Some(value) => newest.insert(record.key, (record.offset, head.term.0, value)),
+                    None => newest.remove(&record.key),
+                };
+            }
+        }
+        newest
+    }
+}
+
+fn subjects(known: &Metadata) -> Vec<Subject> {
+    let mut all = Vec::new();
+    for topic in known.topics() {
+        all.extend(topic.partitions().map(|place| {
+            let holds = |node: &usize| known.holds(NodeId(*node as u16), place);
+            Subject {
+                name: format!("{}-{}", topic.name, place.partition),
+                place,
+                nodes: (0..NODES).filter(holds).collect(),
+                is_compacted: topic.config.cleanup.compact,
+            }
+        }));
+    }
+    all
+}
+
+fn read(
+    journal: &mut Journal,
+    directory: &mut dyn Directory,
+    stream: StreamId,
+) -> Option<Vec<Slice>> {
+    let (first, _) = journal.range(stream)?;
+    journal.read_at_boot(directory, stream, first).ok()
+}
+
+/// Without the time at which each wrote last, which a node takes from its own clock.
+fn producers_in(partitions: &Partitions, stream: StreamId, now: Now) -> Vec<ProducerFacts> {
+    let all = partitions.producers(stream, now).into_iter().flatten();
+    all.map(|facts| ProducerFacts {
+        last_time: 0,
+        ..facts
+    })
+    .collect()
+}
+
+/// What the check says, if it finds a fault.
+pub fn finding(check: impl FnOnce()) -> Option<String> {
+    let panic = catch_unwind(AssertUnwindSafe(check)).err()?;
+    panic.downcast_ref::<String>().cloned()
+}
+
+/// A leader has taken a producer's second batch while it was cut off, and had to give it up.
+fn after_a_cut() -> Cluster {
+    let (mut cluster, leader) = with_topic(401);
+    let send = |cluster: &mut Cluster, sequence: i32| {
+        let batch = BatchBuilder::new().producer(7, 0, sequence);
+        let batch = batch.value(1_760_000_000_000, b"a value").build();
+        let response = cluster.ask(leader, &produce_of(TOPIC, 0, 1, batch), 9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    };
+    send(&mut cluster, 0);
+    cluster.pass(Span::millis(100));
+    cluster.cut_off(leader);
+    send(&mut cluster, 1);
+    cluster.until("another leads", |cluster| {
+        let known = cluster.leader((leader + 1) % NODES, TOPIC, 0);
+        known.is_some_and(|known| known != leader)
+    });
+    cluster.net.heal();
+    cluster.until_whole();
+    cluster
+}
+
+#[test]
+fn the_check_notices_a_replica_that_remembers_a_batch_which_it_has_cut() {
+    let mut sound = after_a_cut();
+    sound.check_producers(TOPIC);
+    sound.check_replicas();
+
+    let _planted = plant("producer state not taken back");
+    let mut cluster = after_a_cut();
+
+    let meanwhile = finding(|| cluster.check_producers(TOPIC));
+    let at_last = finding(|| cluster.check_replicas());
+    for found in [meanwhile, at_last] {
+        let found = found.expect("it is noticed");
+        assert!(found.contains("other producer state"), "{found}");
+    }
+}
+
+#[test]
+fn the_check_notices_a_disk_that_lacks_a_committed_offset() {
+    let (mut cluster, _) = with_topic(402);
+    let random = Random::with_seed(402);
+    let mut committer = Committer::new(TOPIC, "a-group", random);
+    let mut commit = |cluster: &mut Cluster, count: i64| {
+        cluster.until("offsets are committed", |cluster| {
+            committer.step(cluster);
+            committer.acked >= count
+        });
+    };
+    commit(&mut cluster, 1);
+    cluster.check_replicas();
+    let before = cluster.disk_now(2);
+    commit(&mut cluster, 2);
+    cluster.check_replicas();
+
+    let disk = cluster.net.world(2).disk(ShardId::ZERO);
+    assert!(disk.under_way().is_empty());
+    *disk = before;
+
+    let found = finding(|| cluster.check_replicas()).expect("it is noticed");
+    let words = format!("other records: {OFFSETS_TOPIC}");
+    assert!(found.contains(&words), "{found}");
+}

@@ -1,0 +1,99 @@
+//! Nodes with unequal numbers of shards. Links are between shards of one number, so what a node has
+//! more than another has no link to that one.
+
+use std::collections::BTreeSet;
+
+use super::clients::{Committer, Producer};
+use super::scripted::TOPIC;
+use super::transactions::{self, Transactor};
+use super::{Cluster, NODES};
+use crate::base::random::Random;
+use crate::base::{ShardId, Span};
+use crate::shard::tests::creation;
+
+const PARTITIONS: i32 = 6;
+
+fn formed(seed: u64, shards: [u16; NODES]) -> Cluster {
+    let mut cluster = Cluster::down_with(seed, shards);
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+    cluster
+}
+
+#[test]
+fn nodes_of_unequal_size_replicate_on_the_shards_that_all_have_and_take_over_from_each_other() {
+    let mut cluster = formed(421, [3, 2, 4]);
+    cluster.create_topic(0, TOPIC, PARTITIONS);
+    let producer = |it: i32| Producer::new(TOPIC, it, Random::with_seed(it as u64));
+    let mut producers: Vec<Producer> = (0..PARTITIONS).map(producer).collect();
+    let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(421));
+    let mut goal = 0;
+    let mut write = |cluster: &mut Cluster| {
+        goal += 3;
+        cluster.until("everybody goes on", |cluster| {
+            let behind = producers.iter_mut().filter(|it| it.acked < goal);
+            behind.for_each(|it| it.step(cluster));
+            if committer.acked < i64::from(goal) {
+                committer.step(cluster);
+            }
+            producers.iter().all(|it| it.acked == goal) && committer.acked == i64::from(goal)
+        });
+    };
+
+    write(&mut cluster);
+    for node in 0..NODES {
+        cluster.kill(node);
+        cluster.wipe(node);
+        write(&mut cluster);
+        cluster.boot(node);
+        cluster.until_whole();
+    }
+
+    cluster.check_replicas();
+    let mut shards = BTreeSet::new();
+    for producer in &producers {
+        let place = cluster.place(TOPIC, producer.partition() as u32);
+        let values: Vec<Vec<u8>> = (0..goal).map(|number| producer.value(number)).collect();
+        assert_eq!(cluster.values_on_disk(0, place.stream), values);
+        shards.insert(place.shard);
+    }
+    assert_eq!(shards, [ShardId(0), ShardId(1)].into());
+}
+
+/// Which shard takes a connection is chance, so one that meets another dials again.
+#[test]
+fn a_shard_does_not_dial_without_rest_for_one_that_the_other_node_lacks() {
+    let idle_turns = |shards| {
+        let mut cluster = formed(422, shards);
+        cluster.pass(Span::seconds(1));
+        let before = cluster.net.world(0).turns;
+        cluster.pass(Span::seconds(1));
+        cluster.net.world(0).turns - before
+    };
+
+    let (equal, unequal) = (idle_turns([2, 2, 2]), idle_turns([2, 1, 1]));
+
+    assert!(unequal < 3 * equal, "{unequal} turns, and {equal}");
+}
+
+/// The leader of a partition asks the coordinator, whichever node that is, on its own shard's link.
+#[test]
+fn transactions_reach_partitions_that_have_fewer_replicas_than_there_are_nodes() {
+    for (shards, factor) in [([2, 2, 1], 1), ([2, 1, 2], 2), ([1, 2, 2], 1)] {
+        let mut cluster = formed(423, shards);
+        let mut topic = creation(transactions::TOPIC, transactions::PARTITIONS, &[]);
+        topic.topics[0].replication_factor = factor;
+        let mut client = Transactor::new(Random::with_seed(423), false);
+        // The shard that all have is not the emptiest.
+        cluster.create_topic(0, TOPIC, PARTITIONS);
+        assert_eq!(cluster.ask(0, &topic, 7).topics[0].error_code, 0);
+
+        cluster.until("transactions end", |cluster| {
+            client.step(cluster);
+            client.ended() >= 5 && client.is_between()
+        });
+        cluster.pass(Span::millis(200));
+
+        assert!(!client.check(&mut cluster).is_empty());
+    }
+}
