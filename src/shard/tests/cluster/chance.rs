@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::clients::{Committer, Consumer, Producer};
 use super::owners::Owners;
+use super::replicas::finding;
 use super::transactions::{self, Reader, Transactor};
 use super::trusting::Trusting;
 use super::{Cluster, NODES};
@@ -93,13 +94,45 @@ fn fault(seed: u64) -> Option<String> {
 fn clients_notice_what_a_bug_does_to_them_within_a_few_seeds() {
     for (bug, words) in [
         ("partition given away before it is free", "owned twice"),
-        ("coordinator answers before it has loaded", "the offset of"),
         ("open transactions are read", "aborted or uncommitted read"),
     ] {
         let _planted = plant(bug);
         let is_noticed = |seed| fault(seed).is_some_and(|fault| fault.contains(words));
         assert!((0..6).any(is_noticed), "not noticed: {bug}");
     }
+}
+
+/// One seed in forty asks at the right moment. Here slow disks make the moment long.
+#[test]
+fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
+    let story = || {
+        let mut cluster = Cluster::formed(431);
+        cluster.create_topic(0, TOPIC, 1);
+        let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(431));
+        let mut commit = |cluster: &mut Cluster, count: i64| {
+            cluster.until("an offset is committed", |cluster| {
+                committer.step(cluster);
+                committer.acked == count
+            });
+        };
+        commit(&mut cluster, 1);
+        let slow = DiskFaults {
+            latency_max: Span::millis(200),
+            ..DiskFaults::NONE
+        };
+        for node in 0..NODES {
+            cluster.kill(node);
+            cluster.set_faults(node, 0, slow);
+        }
+        (0..NODES).for_each(|node| cluster.boot(node));
+        commit(&mut cluster, 2);
+    };
+    story();
+
+    let _planted = plant("coordinator answers before it has loaded");
+    let found = finding(story).expect("it is noticed");
+
+    assert!(found.contains("the offset of"), "{found}");
 }
 
 /// A whole cluster with the topics of a run, which lie on all of its shards.
