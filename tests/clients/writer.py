@@ -32,6 +32,8 @@ def main():
         # By default a leader that says nothing is waited for 60 s, a machine that is gone 30 s.
         "socket.timeout.ms": 1_000,
         "socket.connection.setup.timeout.ms": 1_000,
+        # By default what was refused, as another node leads now, is sent there after 100 ms.
+        "retry.backoff.ms": 10,
     })
     number, due = 0, time.monotonic()
     while not select.select([sys.stdin], [], [], 0)[0]:

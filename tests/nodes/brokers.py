@@ -116,9 +116,9 @@ class Thalweg(Cluster):
     #: What was not flushed is gone with the process, if the broker was built for that.
     environment = {"THALWEG_FAULTS": "volatile-disk"}
 
-    def __init__(self, folder, thalweg, overrides=(), earlier=None):
+    def __init__(self, folder, thalweg, overrides=(), earlier=None, shards=1):
         super().__init__(folder, thalweg)
-        self.earlier = earlier
+        self.earlier, self.shards = earlier, shards
         #: What each node runs from its next start on.
         self.programs = dict.fromkeys(machines.nodes(), earlier or thalweg)
         self.overrides = [word for each in overrides for word in ("--override", each)]
@@ -128,8 +128,8 @@ class Thalweg(Cluster):
 
     def command(self, node):
         # With more cores than there are, no node ties its thread to the one that others use.
-        return [self.programs[node], "serve", *self.overrides, "--dev", "--shards", "1",
-                "--cores", "8", "--node-id", str(node), "--data-dir", self.data(node),
+        return [self.programs[node], "serve", *self.overrides, "--dev", "--cores", "8",
+                "--shards", str(self.shards), "--node-id", str(node), "--data-dir", self.data(node),
                 "--listen", f"{machines.address(node)}:{PORT}",
                 "--peer-secret-file", f"{self.folder}/secret", "--peers",
                 ",".join(f"{machines.address(each)}:{INNER_PORT}" for each in machines.nodes())]

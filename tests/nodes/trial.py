@@ -1,7 +1,7 @@
 """Three nodes under load of real clients, and what befalls them.
 
 trial.py FOLDER THALWEG [--kafka JARS] [--only FAULT,...] [--others N] [--earlier THALWEG]
-         [--transactions NAME=WRITER]... READER NAME=WRITER...
+         [--shards N] [--transactions NAME=WRITER]... READER NAME=WRITER...
 
 READER and each WRITER are commands that take the arguments of reader.py and writer.py in
 tests/clients, or, after --transactions, those of transaction_writer.py. After each fault the
@@ -40,6 +40,12 @@ CLIENTS_DIE_TOO = True
 
 # Each fault does its harm, and yields while the others must serve everything without what is
 # broken; then it mends that.
+
+def unharmed(_):
+    """no fault: what the machine allows"""
+    for _ in machines.nodes():
+        yield
+
 
 def killed(cluster):
     """kill -9 of each node in turn"""
@@ -106,7 +112,7 @@ def rolled(cluster):
     """rolling restart"""
     for node in machines.nodes():
         cluster.restart(node)
-    yield
+        yield
 
 
 def upgraded(cluster):
@@ -134,7 +140,8 @@ def full(cluster):
     machines.empty_disk(folder)
 
 
-FAULTS = [killed, orphaned, frozen, unplugged, muted, powerless, all_powerless, wiped, full, rolled]
+FAULTS = [unharmed, killed, orphaned, frozen, unplugged, muted, powerless, all_powerless, wiped,
+          full, rolled]
 
 
 class Load:
@@ -254,6 +261,7 @@ def main():
     parser.add_argument("--earlier", metavar="THALWEG")
     parser.add_argument("--only", metavar="FAULT,...")
     parser.add_argument("--others", metavar="N", type=int, default=0)
+    parser.add_argument("--shards", metavar="N", type=int, default=1)
     given = parser.parse_args()
     commands, transactions = named(given.writers), named(given.transactions)
     wanted = given.only and given.only.split(",")
@@ -262,7 +270,8 @@ def main():
         faults = [fault for fault in faults if fault is not orphaned]
     if given.earlier:
         faults = [upgraded]
-    clusters = [Thalweg(f"{given.folder}/thalweg", given.thalweg, earlier=given.earlier)]
+    clusters = [Thalweg(f"{given.folder}/thalweg", given.thalweg, earlier=given.earlier,
+                        shards=given.shards)]
     if given.kafka:
         clusters.append(Kafka(f"{given.folder}/kafka", given.thalweg, given.kafka))
     machines.build()

@@ -28,9 +28,9 @@ func main() {
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		// By default a leader that says nothing is waited for 20 s, a machine that is gone for 10 s,
 		// who leads is asked every 5 s at most, and what failed is tried again after 250 ms.
-		kgo.ProduceRequestTimeout(500*time.Millisecond),
-		kgo.RequestTimeoutOverhead(500*time.Millisecond),
-		kgo.DialTimeout(500*time.Millisecond),
+		kgo.ProduceRequestTimeout(750*time.Millisecond),
+		kgo.RequestTimeoutOverhead(250*time.Millisecond),
+		kgo.DialTimeout(250*time.Millisecond),
 		kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		// Else a broker that dies while it is greeted ends the client: TLS might be missing.
