@@ -104,3 +104,35 @@ fn versions_that_know_single_steps_read_both_entries_as_such() {
     assert_eq!(voters.voters, [NodeId(1), one, other]);
     assert_eq!((voters.learners, voters.joining), (vec![], None));
 }
+
+/// Its disk hangs, and the leader falls silent or hands over.
+#[test]
+fn a_node_tries_to_lead_only_once_its_snapshot_is_on_the_disk() {
+    let [leader, own, _] = NODES;
+    let said = |kind| Message {
+        msg_type: kind,
+        term: 3,
+        ..Message::default()
+    };
+    let mut snapshot = said(MessageType::MsgSnapshot);
+    let about = snapshot.mut_snapshot().mut_metadata();
+    (about.index, about.term) = (94, 3);
+    about.mut_conf_state().voters = NODES.map(number).to_vec();
+    let mut quorum = Quorum::joining(own);
+    let hear = |quorum: &mut Quorum, message: &Message| {
+        let bytes = encode(message).expect("nodes say that");
+        quorum.hear(leader, &bytes).expect("it is sound");
+    };
+    hear(&mut quorum, &snapshot);
+    let step = quorum.step().expect("there is a snapshot to keep");
+
+    hear(&mut quorum, &said(MessageType::MsgTimeoutNow));
+    (0..2 * ELECTION_TICKS).for_each(|_| quorum.tick());
+    quorum.leader_is_gone(leader);
+    quorum.try_to_lead();
+    assert_eq!(quorum.node.raft.state, StateRole::Follower);
+
+    quorum.kept(step.number);
+    (0..2 * ELECTION_TICKS).for_each(|_| quorum.tick());
+    assert_eq!(quorum.node.raft.state, StateRole::PreCandidate);
+}

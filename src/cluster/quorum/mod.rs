@@ -181,6 +181,9 @@ impl Quorum {
 
     /// Time passes; see `ELECTION_TICKS`.
     pub fn tick(&mut self) {
+        if !self.leads() && !self.may_stand() {
+            return;
+        }
         let raft = &mut self.node.raft;
         if raft.leader_id != raft::INVALID_ID {
             self.hasty_attempts = 0;
@@ -285,8 +288,14 @@ impl Quorum {
         log.is_up_to_date(asks.index, asks.log_term)
     }
 
+    /// False while the disk lacks what is no longer in memory as entries, such as a snapshot.
+    /// Before an election the crate would look for these, and panic.
+    fn may_stand(&self) -> bool {
+        self.node.raft.raft_log.applied >= self.node.store().before.0
+    }
+
     fn try_to_lead(&mut self) {
-        if self.voters().voters.contains(&self.own) {
+        if self.voters().voters.contains(&self.own) && self.may_stand() {
             let _ = self.node.campaign();
         }
     }
@@ -323,7 +332,8 @@ impl Quorum {
         self.check(&message)?;
         message.from = number(from);
         message.to = number(self.own);
-        if self.was_forgotten(&message) {
+        let is_handed_over = message.get_msg_type() == MessageType::MsgTimeoutNow;
+        if self.was_forgotten(&message) || is_handed_over && !self.may_stand() {
             return Ok(());
         }
         let is_question = message.get_msg_type() == MessageType::MsgRequestPreVote;
