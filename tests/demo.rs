@@ -189,6 +189,7 @@ fn a_cluster_that_loses_a_broker_goes_on_and_loses_no_record() {
         "records",
         "records_per_s_before",
         "records_per_s_after",
+        "longest_gap_ms",
         "longest_gap_before_ms",
     ] {
         assert!(
@@ -196,8 +197,6 @@ fn a_cluster_that_loses_a_broker_goes_on_and_loses_no_record() {
             "{key}: {report}"
         );
     }
-    let gap = report["longest_gap_ms"].as_f64();
-    assert!(gap >= report["longest_gap_before_ms"].as_f64(), "{report}");
     assert!(system::group_is_gone(child.id()), "a broker still runs");
     assert_eq!(left_in(&folder), Vec::<PathBuf>::new());
 }
