@@ -97,6 +97,8 @@ pub enum Message {
     Quorum(Box<QuorumSeen>),
     /// To all others, during shutdown: the sender has no outstanding replies.
     Drained,
+    /// To all others: the sender ends a connection to send its client on (`connection::parting`).
+    Parting,
 
     /// To all others: the new listeners. Sent before the metadata change that configures them.
     Listeners(Vec<Listener>),

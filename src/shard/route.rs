@@ -36,6 +36,7 @@ impl Shard {
             Message::Troubled { is_so } => self.shard_troubled(from, is_so),
             Message::Quorum(seen) => self.learn_quorum(*seen),
             Message::Drained => self.shard_drained(from),
+            Message::Parting => self.clients.connections.comebacks.expect(turn.now.ticks),
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
             Message::KnownClient(client) => self.clients.learn(client, turn),

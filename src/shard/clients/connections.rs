@@ -13,7 +13,7 @@ use crate::base::{IdMap, Span, Ticks, limits};
 use crate::runtime::{Actions, ConnectionId, DetachedSocket};
 use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
-use crate::shard::connection::parting::{COMEBACK_PAUSE, Farewell};
+use crate::shard::connection::parting::{Comebacks, Farewell};
 use crate::shard::connection::request_memory::RequestMemory;
 use crate::shard::connection::slots::Slot;
 use crate::shard::connection::{Connection, Lingering, QuotaKey, Timeout};
@@ -41,8 +41,7 @@ pub struct Connections {
     to_attach: Vec<DetachedSocket>,
     /// The state of migrated connections whose `Attached` is awaited, in that order.
     attaching: VecDeque<Connection>,
-    /// When a connection was last ended to send its client on: see `connection::parting`.
-    parted_at: Option<Ticks>,
+    pub comebacks: Comebacks,
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
     limits: ConnectionLimits,
@@ -58,7 +57,7 @@ impl Connections {
             resets: Vec::new(),
             to_attach: Vec::new(),
             attaching: VecDeque::new(),
-            parted_at: None,
+            comebacks: Comebacks::default(),
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
             limits: config.connections,
@@ -392,13 +391,15 @@ impl Connections {
         if connection.closing {
             return;
         }
-        let ends_with_replies = match connection.farewell(self.parted_at, now) {
+        if let Some(end) = connection.pause(&self.comebacks, now) {
+            timers.set(end, Timer::Comeback);
+            return touch(&mut self.touched, id, connection);
+        }
+        let ends_with_replies = match connection.farewell(now) {
             Farewell::NotDue => false,
             // Its time may be over in the next turn.
             Farewell::Held => return touch(&mut self.touched, id, connection),
             Farewell::Due => {
-                self.parted_at = Some(now);
-                timers.set(now + COMEBACK_PAUSE, Timer::Comeback);
                 connection.end_gently();
                 connection.outbound.is_empty()
             }

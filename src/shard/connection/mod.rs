@@ -30,7 +30,7 @@ use crate::shard::timers::Token;
 
 use inbound::Inbound;
 use outbound::Outbound;
-use parting::{COMEBACK_PAUSE, Farewell, Parting};
+use parting::{Comebacks, Farewell, Parting};
 use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;
@@ -276,12 +276,18 @@ impl Connection {
         self.parting.may_pass(self.opened, stays, now)
     }
 
-    /// `parted_at`: when this shard has last ended a connection to send its client on.
-    pub fn farewell(&mut self, parted_at: Option<Ticks>, now: Ticks) -> Farewell {
-        if parted_at.is_some_and(|at| at < self.opened && now < at + COMEBACK_PAUSE) {
-            return Farewell::Held;
-        }
-        let is_answered = || self.slots.are_ready() && self.inbound.is_read();
+    /// See `Comebacks::pause_of`.
+    pub fn pause(&self, comebacks: &Comebacks, now: Ticks) -> Option<Ticks> {
+        comebacks.pause_of(self.opened, now)
+    }
+
+    pub fn farewell(&mut self, now: Ticks) -> Farewell {
+        let is_answered = || {
+            // The driver may have the beginning of a request, to receive the rest behind it.
+            let is_read = self.inbound.is_read() && self.partial_frame.is_none();
+            let is_decoded = !self.draining && self.migrate_to.is_none();
+            self.slots.are_ready() && (is_read || !is_decoded)
+        };
         self.parting.farewell(is_answered, now)
     }
 
@@ -366,12 +372,30 @@ mod tests {
     use super::client_library::Library;
     use super::*;
 
+    fn opened() -> Connection {
+        let at = (ListenerId(0), Endpoint::new("localhost", 9092));
+        let peer = SocketAddr::from(([127, 0, 0, 1], 50_000));
+        Connection::new(peer, at, Ticks(0), ByteCount::mib(1))
+    }
+
+    #[test]
+    fn last_replies_wait_for_a_request_that_has_come_in_part_if_it_would_be_read() {
+        let mut memory = request_memory::RequestMemory::new(ByteCount::mib(1));
+        let frame = memory.begin_frame(crate::runtime::ConnectionId(1));
+        let mut connection = opened();
+        connection.parting.passed(Ticks(0));
+        connection.partial_frame = Some((frame, Ticks(0)));
+        assert_eq!(connection.farewell(Ticks(0)), Farewell::Held);
+
+        connection.migrate_to = Some(ShardId(1));
+
+        assert_eq!(connection.farewell(Ticks(0)), Farewell::Due);
+    }
+
     #[test]
     fn only_who_overlooks_ends_and_has_read_all_may_be_reset() {
         let may_be_reset = |software, quiet: Span| {
-            let at = (ListenerId(0), Endpoint::new("localhost", 9092));
-            let peer = SocketAddr::from(([127, 0, 0, 1], 50_000));
-            let mut connection = Connection::new(peer, at, Ticks(0), ByteCount::mib(1));
+            let mut connection = opened();
             let library = Library::of_software(software, "1.22.4");
             connection.view.identify(library, "");
             connection.note_request(Ticks(0));

@@ -14,8 +14,8 @@ const HOLD_MAX: Span = Span::millis(100);
 /// its other partitions would wait.
 const AGE_MIN: Span = Span::seconds(10);
 /// It is back sooner than its other threads have taken in the last answers, and would send to this
-/// node again. So who connects within this time after an end has its first reply when it is over.
-pub const COMEBACK_PAUSE: Span = Span::millis(10);
+/// node again. So while connections are being ended, new ones wait this long for their first reply.
+const COMEBACK_PAUSE: Span = Span::millis(10);
 /// By then it has sent again what was refused.
 const REFUSAL_PAUSE: Span = Span::seconds(1);
 
@@ -56,10 +56,10 @@ impl Parting {
         }
     }
 
-    /// A batch that was passed on has its answer.
-    pub fn passed(&mut self, now: Ticks) {
+    /// A batch that was passed on has its answer. True for the first one.
+    pub fn passed(&mut self, now: Ticks) -> bool {
         self.held_since.get_or_insert(now);
-        self.ends = true;
+        !std::mem::replace(&mut self.ends, true)
     }
 
     /// `is_answered`: whether there is a reply to everything that has come.
@@ -78,6 +78,25 @@ impl Parting {
     }
 }
 
+/// Clients that this node has sent on may come back to any of its shards.
+#[derive(Debug, Default)]
+pub struct Comebacks {
+    until: Ticks,
+}
+
+impl Comebacks {
+    /// Some connection is about to end.
+    pub fn expect(&mut self, now: Ticks) {
+        self.until = now + HOLD_MAX + COMEBACK_PAUSE;
+    }
+
+    /// Until when the replies of a connection wait; None: they do not.
+    pub fn pause_of(&self, opened: Ticks, now: Ticks) -> Option<Ticks> {
+        let end = opened + COMEBACK_PAUSE;
+        (opened < self.until && now < end).then_some(end)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,8 +110,8 @@ mod tests {
         let mut parting = Parting::default();
         assert_eq!(parting.farewell(|| false, at(0)), Farewell::NotDue);
 
-        parting.passed(at(0));
-        parting.passed(at(50));
+        assert!(parting.passed(at(0)));
+        assert!(!parting.passed(at(50)));
 
         assert_eq!(parting.farewell(|| false, at(99)), Farewell::Held);
         assert_eq!(parting.farewell(|| false, at(100)), Farewell::Due);

@@ -7,7 +7,7 @@
 //! client that can not be told asks, as it does whenever it is disconnected.
 //!
 //! Only idempotent batches are passed on: of others a repetition would be there twice. And only
-//! once the client has the answers to all requests before, none of which was a refusal: it would
+//! once there are answers to all requests before, none of which is a refusal: the client would
 //! send that batch again, behind this one.
 
 use std::collections::BTreeMap;
@@ -88,7 +88,11 @@ impl Shard {
         {
             match refused {
                 Some(part) => client.parting.refused(part.records.is_some(), now),
-                None => client.parting.passed(now),
+                None if client.parting.passed(now) => {
+                    self.clients.connections.comebacks.expect(now);
+                    self.turn.tell_others(|| Message::Parting);
+                }
+                None => {}
             }
         }
         self.answer_produce(&call);

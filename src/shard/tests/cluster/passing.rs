@@ -226,7 +226,9 @@ fn a_client_that_was_sent_on_and_is_back_at_once_waits_for_a_moment() {
     let asked = send(&mut cluster, end, 0, 10);
     answer_to(&mut cluster, asked).expect("it is answered");
 
-    let [at_once, later] = [greet(&mut cluster), greet(&mut cluster)];
+    let at_once = greet(&mut cluster);
+    cluster.pass(Span::millis(110));
+    let later = greet(&mut cluster);
 
     let pause = Span::millis(7)..Span::millis(20);
     assert!(pause.contains(&at_once), "{at_once:?}");
