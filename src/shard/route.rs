@@ -76,7 +76,6 @@ impl Shard {
                 place,
                 answer,
             } => self.grouped(token, place, *answer),
-
             Message::Txn(message) => self.deliver_of_transactions(from, message),
             Message::Share(message) => self.deliver_of_shares(from, message),
         }
