@@ -34,9 +34,11 @@ public class Writer {
     public static void main(String[] given) throws Exception {
         String topic = given[1];
         int partitions = Integer.parseInt(given[2]);
-        // By default a leader that says nothing is waited for 30 s, a machine that is gone 10 s.
+        // By default a leader that says nothing is waited for 30 s, a machine that is gone 10 s,
+        // and who leads is asked ever more rarely, up to once a second.
         Map<String, Object> settings = Map.of("bootstrap.servers", given[0],
-            "request.timeout.ms", 1_000, "socket.connection.setup.timeout.ms", 1_000);
+            "request.timeout.ms", 1_000, "socket.connection.setup.timeout.ms", 1_000,
+            "retry.backoff.max.ms", 100);
         var input = new Thread(Writer::awaitEnd);
         input.start();
         var strings = new StringSerializer();
