@@ -84,7 +84,7 @@ impl Shard {
             return;
         };
         if fate == Fate::Back {
-            nodes.peers.is_back(node);
+            nodes.peers.is_back(node, self.turn.now.ticks);
         }
         let is_lost = fate == Fate::Gone && known.is_there(node);
         if is_lost && nodes.peers.is_replaced(node, self.turn.now.ticks) {

@@ -17,10 +17,13 @@ impl Peers {
         is_silent
     }
 
-    pub fn is_back(&mut self, node: NodeId) {
+    /// By the metadata. It is about to lead again, and needs its links for that.
+    pub fn is_back(&mut self, node: NodeId, now: Ticks) {
         if let Some(contact) = self.contacts.get_mut(&node) {
             contact.silenced = None;
+            contact.dial_at = now;
         }
+        self.dial(now);
     }
 
     /// When the clients here are to ask, if `before` other nodes make theirs ask before.
