@@ -8,15 +8,17 @@
 
 use crate::base::{Span, Ticks};
 
-/// It has five requests under way at most, so all are answered soon, unless one waits for replicas.
+/// Replies are held back for 100 ms at most. librdkafka has at most five requests under way, so all
+/// are answered sooner, unless one waits for replicas.
 const HOLD_MAX: Span = Span::millis(100);
-/// It may pause for so long between two connections to one broker (`reconnect.backoff.max.ms`), and
-/// its other partitions would wait.
+/// A node that stays ends only connections that are 10 s old. librdkafka waits up to 10 s from one
+/// connection to the next (`reconnect.backoff.max.ms`), and the partitions that have not moved
+/// would wait with it.
 const AGE_MIN: Span = Span::seconds(10);
-/// It is back sooner than its other threads have taken in the last answers, and would send to this
-/// node again. So while connections are being ended, new ones wait this long for their first reply.
+/// While connections are being ended, new ones wait 10 ms for their first reply. librdkafka
+/// reconnects before it has taken in who leads, and would send to this node again.
 const COMEBACK_PAUSE: Span = Span::millis(10);
-/// By then it has sent again what was refused.
+/// Nothing is passed on for a second after a refusal: by then the client has sent that batch again.
 const REFUSAL_PAUSE: Span = Span::seconds(1);
 
 /// What a connection has been through since one of its partitions got another leader.
@@ -47,8 +49,8 @@ impl Parting {
         self.refused_at.is_none_or(is_in_order) && (!stays || now.since(opened) >= AGE_MIN)
     }
 
-    /// `is_repeatable`: of other batches there may be any number under way, and nobody waits for
-    /// their answers.
+    /// A batch was refused. Replies are held back only if it is idempotent (`is_repeatable`): other
+    /// producers have no limit of five requests, so some request might always lack its answer.
     pub fn refused(&mut self, is_repeatable: bool, now: Ticks) {
         self.refused_at = Some(now);
         if is_repeatable {
