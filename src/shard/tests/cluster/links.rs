@@ -1,9 +1,7 @@
 //! Links between nodes: how soon they are there, and planted bugs below them, which the check of a
 //! whole cluster must find.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
-use super::Cluster;
+use super::{Cluster, replicas};
 use crate::base::{NodeId, ShardId, Span};
 use crate::runtime::sim::Plant;
 
@@ -15,9 +13,7 @@ fn finding(plant: Option<Plant>) -> Option<String> {
     cluster.until("the node is missed", |cluster| !cluster.is_whole());
     cluster.boot(0);
 
-    let check = || cluster.until("the cluster is whole", Cluster::is_whole);
-    let panic = catch_unwind(AssertUnwindSafe(check)).err()?;
-    panic.downcast_ref::<String>().cloned()
+    replicas::finding(|| cluster.until("the cluster is whole", Cluster::is_whole))
 }
 
 #[test]
