@@ -261,7 +261,13 @@ impl Connection {
 
     /// Only fetches are outstanding, if anything, and those wait for data.
     pub fn awaits_only_data(&self) -> bool {
-        self.in_flight() == self.waiting_fetches.len() && self.inbound.is_read()
+        self.in_flight() == self.waiting_fetches.len() && self.is_read()
+    }
+
+    /// No byte of a request is left to be read. The driver may have the beginning of one, to
+    /// receive the rest behind it.
+    fn is_read(&self) -> bool {
+        self.inbound.is_read() && self.partial_frame.is_none()
     }
 
     /// It closes once it has its replies. Its client may be sending the next request, and must get
@@ -282,12 +288,11 @@ impl Connection {
     }
 
     pub fn farewell(&mut self, now: Ticks) -> Farewell {
-        let is_answered = || {
-            // The driver may have the beginning of a request, to receive the rest behind it.
-            let is_read = self.inbound.is_read() && self.partial_frame.is_none();
-            let is_decoded = !self.draining && self.migrate_to.is_none();
-            self.slots.are_ready() && (is_read || !is_decoded)
-        };
+        if !self.parting.holds() {
+            return Farewell::NotDue;
+        }
+        let is_decoded = !self.draining && self.migrate_to.is_none();
+        let is_answered = self.slots.are_ready() && (self.is_read() || !is_decoded);
         self.parting.farewell(is_answered, now)
     }
 
@@ -390,6 +395,18 @@ mod tests {
         connection.migrate_to = Some(ShardId(1));
 
         assert_eq!(connection.farewell(Ticks(0)), Farewell::Due);
+    }
+
+    #[test]
+    fn a_request_that_has_come_in_part_is_under_way() {
+        let mut memory = request_memory::RequestMemory::new(ByteCount::mib(1));
+        let frame = memory.begin_frame(crate::runtime::ConnectionId(1));
+        let mut connection = opened();
+        assert!(connection.awaits_only_data());
+
+        connection.partial_frame = Some((frame, Ticks(0)));
+
+        assert!(!connection.awaits_only_data());
     }
 
     #[test]

@@ -64,12 +64,17 @@ impl Parting {
         !std::mem::replace(&mut self.ends, true)
     }
 
+    /// Replies are being held back. Otherwise `farewell` is `NotDue`, and need not be asked.
+    pub fn holds(&self) -> bool {
+        self.held_since.is_some()
+    }
+
     /// `is_answered`: whether there is a reply to everything that has come.
-    pub fn farewell(&mut self, is_answered: impl FnOnce() -> bool, now: Ticks) -> Farewell {
+    pub fn farewell(&mut self, is_answered: bool, now: Ticks) -> Farewell {
         let Some(since) = self.held_since else {
             return Farewell::NotDue;
         };
-        if now.since(since) < HOLD_MAX && !is_answered() {
+        if now.since(since) < HOLD_MAX && !is_answered {
             return Farewell::Held;
         }
         self.held_since = None;
@@ -110,26 +115,26 @@ mod tests {
     #[test]
     fn replies_wait_for_each_other_but_not_for_long() {
         let mut parting = Parting::default();
-        assert_eq!(parting.farewell(|| false, at(0)), Farewell::NotDue);
+        assert_eq!(parting.farewell(false, at(0)), Farewell::NotDue);
 
         assert!(parting.passed(at(0)));
         assert!(!parting.passed(at(50)));
 
-        assert_eq!(parting.farewell(|| false, at(99)), Farewell::Held);
-        assert_eq!(parting.farewell(|| false, at(100)), Farewell::Due);
+        assert_eq!(parting.farewell(false, at(99)), Farewell::Held);
+        assert_eq!(parting.farewell(false, at(100)), Farewell::Due);
     }
 
     #[test]
     fn refusals_leave_together_and_the_connection_stays() {
         let mut parting = Parting::default();
         parting.refused(false, at(0));
-        assert_eq!(parting.farewell(|| false, at(0)), Farewell::NotDue);
+        assert_eq!(parting.farewell(false, at(0)), Farewell::NotDue);
 
         parting.refused(true, at(0));
 
-        assert_eq!(parting.farewell(|| false, at(1)), Farewell::Held);
-        assert_eq!(parting.farewell(|| true, at(2)), Farewell::NotDue);
-        assert_eq!(parting.farewell(|| false, at(3)), Farewell::NotDue);
+        assert_eq!(parting.farewell(false, at(1)), Farewell::Held);
+        assert_eq!(parting.farewell(true, at(2)), Farewell::NotDue);
+        assert_eq!(parting.farewell(false, at(3)), Farewell::NotDue);
     }
 
     #[test]
