@@ -109,13 +109,7 @@ fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
         let mut cluster = Cluster::formed(431);
         cluster.create_topic(0, TOPIC, 1);
         let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(431));
-        let mut commit = |cluster: &mut Cluster, count: i64| {
-            cluster.until("an offset is committed", |cluster| {
-                committer.step(cluster);
-                committer.acked == count
-            });
-        };
-        commit(&mut cluster, 1);
+        committer.commit_up_to(&mut cluster, 1);
         let slow = DiskFaults {
             latency_max: Span::millis(200),
             ..DiskFaults::NONE
@@ -125,7 +119,7 @@ fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
             cluster.set_faults(node, 0, slow);
         }
         (0..NODES).for_each(|node| cluster.boot(node));
-        commit(&mut cluster, 2);
+        committer.commit_up_to(&mut cluster, 2);
     };
     story();
 

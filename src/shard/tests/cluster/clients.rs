@@ -305,6 +305,14 @@ impl Committer {
         }
     }
 
+    /// Steps until `count` commits are acknowledged.
+    pub fn commit_up_to(&mut self, cluster: &mut Cluster, count: i64) {
+        cluster.until("offsets are committed", |cluster| {
+            self.step(cluster);
+            self.acked >= count
+        });
+    }
+
     fn commit(&mut self, cluster: &mut Cluster) {
         let request = || {
             let part =

@@ -318,16 +318,10 @@ fn the_check_notices_a_disk_that_lacks_a_committed_offset() {
     let (mut cluster, _) = with_topic(402);
     let random = Random::with_seed(402);
     let mut committer = Committer::new(TOPIC, "a-group", random);
-    let mut commit = |cluster: &mut Cluster, count: i64| {
-        cluster.until("offsets are committed", |cluster| {
-            committer.step(cluster);
-            committer.acked >= count
-        });
-    };
-    commit(&mut cluster, 1);
+    committer.commit_up_to(&mut cluster, 1);
     cluster.check_replicas();
     let before = cluster.disk_now(2);
-    commit(&mut cluster, 2);
+    committer.commit_up_to(&mut cluster, 2);
     cluster.check_replicas();
 
     let disk = cluster.net.world(2).disk(ShardId::ZERO);
