@@ -11,6 +11,8 @@ import subprocess
 import time
 
 import machines
+from clients import QUIET
+from confluent_kafka.admin import AdminClient
 
 PORT = 9092
 #: Where the nodes find each other.
@@ -84,6 +86,23 @@ class Cluster:
                  "--bootstrap-server", server]
         told = subprocess.run(asked, capture_output=True, check=False, timeout=self.deadline_s)
         return json.loads(told.stdout) if told.returncode == 0 else None
+
+    def led_by(self, node):
+        """Pairs of topic and partition."""
+        admin = AdminClient({"bootstrap.servers": self.servers(), "log_level": QUIET})
+        told = admin.list_topics(timeout=self.deadline_s)
+        own = {it.id for it in told.brokers.values() if it.host == machines.address(node)}
+        assert own, f"node {node} is none of the brokers: {told.brokers}"
+        return {(name, partition.id) for name, topic in told.topics.items()
+                for partition in topic.partitions.values() if partition.leader in own}
+
+    def processor_seconds(self):
+        """Of each node, since its start."""
+        def of(process):
+            with open(f"/proc/{process.pid}/stat", encoding="ascii") as stat:
+                user, system = stat.read().rsplit(")", 1)[1].split()[11:13]
+            return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        return [of(self.processes[node]) for node in machines.nodes()]
 
     def has_full_disk(self, node):
         """True if another node says so."""

@@ -69,9 +69,14 @@ class Writer(Client):
         self.look()
         return [{number for number, _ in acks} for acks in self.acks]
 
-    def gap(self, since, until):
-        """The longest time that one partition went without an acknowledgement, in seconds."""
-        return max(longest_gap([at for _, at in acks], since, until) for acks in self.acks)
+    def gap(self, since, until, left_out=()):
+        """The longest time that one partition went without an acknowledgement, in seconds.
+
+        `left_out`: pairs of topic and partition that do not count.
+        """
+        return max((longest_gap([at for _, at in acks], since, until)
+                    for partition, acks in enumerate(self.acks)
+                    if (self.name, partition) not in left_out), default=0)
 
 
 def longest_gap(times, since, until):

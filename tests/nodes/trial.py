@@ -1,7 +1,7 @@
 """Three nodes under load of real clients, and what befalls them.
 
 trial.py FOLDER THALWEG [--kafka JARS] [--only FAULT,...] [--others N] [--earlier THALWEG]
-         [--shards N] [--transactions NAME=WRITER]... READER NAME=WRITER...
+         [--shards N] [--idle SECONDS] [--transactions NAME=WRITER]... READER NAME=WRITER...
 
 READER and each WRITER are commands that take the arguments of reader.py and writer.py in
 tests/clients, or, after --transactions, those of transaction_writer.py. After each fault the
@@ -11,7 +11,8 @@ nothing of one that was aborted. Then the same befalls three brokers of Apache K
 has the gaps of both. Kafka's power cuts are mere kills: it does not flush, and what it has written
 is in the memory of this machine. With --others there are N partitions more, with a record in each,
 that change hands with those of the writers. With --earlier that program begins the cluster, and the
-only fault is an upgrade to THALWEG and back. It takes root.
+only fault is an upgrade to THALWEG and back. With --idle the brokers' processor time is measured
+for so long when the clients have left. It takes root.
 """
 
 import argparse
@@ -19,6 +20,7 @@ import math
 import shlex
 import signal
 import time
+from typing import NamedTuple
 
 import machines
 from brokers import LIMITED, Kafka, Thalweg
@@ -38,6 +40,13 @@ RETURN_S = 1
 CLIENTS_DIE_TOO = True
 
 
+class AsFollower(NamedTuple):
+    """What a fault yields if only the partitions count that the harmed node did not lead."""
+    since: float
+    #: Pairs of topic and partition.
+    led: set
+
+
 # Each fault does its harm, and yields while the others must serve everything without what is
 # broken; then it mends that.
 
@@ -52,6 +61,16 @@ def killed(cluster):
     for node in machines.nodes():
         cluster.kill(node)
         yield
+        cluster.start(node)
+        cluster.await_whole()
+
+
+def follower_killed(cluster):
+    """kill -9 of each node, as a follower"""
+    for node in machines.nodes():
+        harm = AsFollower(led=cluster.led_by(node), since=time.time())
+        cluster.kill(node)
+        yield harm
         cluster.start(node)
         cluster.await_whole()
 
@@ -140,8 +159,8 @@ def full(cluster):
     machines.empty_disk(folder)
 
 
-FAULTS = [unharmed, killed, orphaned, frozen, unplugged, muted, powerless, all_powerless, wiped,
-          full, rolled]
+FAULTS = [unharmed, killed, follower_killed, orphaned, frozen, unplugged, muted, powerless,
+          all_powerless, wiped, full, rolled]
 
 
 class Load:
@@ -180,6 +199,11 @@ class Load:
     def gaps(self, since, until):
         return [writer.gap(since, until) for writer in [*self.writers, *self.transactions]]
 
+    def follower_gaps(self, harms):
+        """Each transaction is also in a partition that the node led: their writers have none."""
+        return [max(writer.gap(harm.since, harm.since + UNDER_WAY_S, harm.led) for harm in harms)
+                for writer in self.writers] + [math.nan for _ in self.transactions]
+
     def check(self):
         """How many records, and how many transactions, were acknowledged and are there."""
         await_read(self.members, self.writers[0], self.read, self.cluster.deadline_s)
@@ -205,14 +229,17 @@ def fill(topic, partitions, cluster):
 def suffer(cluster, load, fault):
     """The longest gap of each writer, in seconds."""
     began = time.time()
-    for clients_die_too in fault(cluster):
-        if clients_die_too:
+    as_follower = []
+    for harm in fault(cluster):
+        if harm is CLIENTS_DIE_TOO:
             load.replace_clients()
+        elif harm:
+            as_follower.append(harm)
         load.await_acks(time.time() + UNDER_WAY_S)
     cluster.await_whole()
     ended = time.time()
     load.await_acks(ended + RETURN_S)
-    gaps = load.gaps(began, ended + RETURN_S)
+    gaps = load.follower_gaps(as_follower) if as_follower else load.gaps(began, ended + RETURN_S)
     records, transactions = load.check()
     told = ", ".join(f"{gap * 1e3:.0f}" for gap in gaps)
     print(f"{cluster.name}: {fault.__doc__}: gaps of {told} ms; whole after {ended - began:.1f} s, "
@@ -221,14 +248,25 @@ def suffer(cluster, load, fault):
     return gaps
 
 
-def endure(cluster, commands, transactions, reader, faults, others):
+def measure_idle(cluster, seconds):
+    before = cluster.processor_seconds()
+    time.sleep(seconds)
+    shares = [(later - earlier) / seconds
+              for earlier, later in zip(before, cluster.processor_seconds())]
+    told = ", ".join(f"{share * 100:.1f}" for share in shares)
+    print(f"{cluster.name}: without clients the nodes take {told} % of a core", flush=True)
+
+
+def endure(cluster, commands, transactions, faults, given):
     cluster.start_all()
     cluster.await_whole()
-    load = Load(cluster, commands, transactions, reader, others)
+    load = Load(cluster, commands, transactions, shlex.split(given.reader), given.others)
     none = [math.nan for _ in [*commands, *transactions]]
     gaps = [none if fault.__name__ in cluster.spared else suffer(cluster, load, fault)
             for fault in faults]
     load.finish()
+    if given.idle:
+        measure_idle(cluster, given.idle)
     cluster.stop(*machines.nodes())
     return gaps
 
@@ -262,6 +300,7 @@ def main():
     parser.add_argument("--only", metavar="FAULT,...")
     parser.add_argument("--others", metavar="N", type=int, default=0)
     parser.add_argument("--shards", metavar="N", type=int, default=1)
+    parser.add_argument("--idle", metavar="SECONDS", type=float)
     given = parser.parse_args()
     commands, transactions = named(given.writers), named(given.transactions)
     wanted = given.only and given.only.split(",")
@@ -275,8 +314,7 @@ def main():
     if given.kafka:
         clusters.append(Kafka(f"{given.folder}/kafka", given.thalweg, given.kafka))
     machines.build()
-    gaps = [endure(cluster, commands, transactions, shlex.split(given.reader), faults, given.others)
-            for cluster in clusters]
+    gaps = [endure(cluster, commands, transactions, faults, given) for cluster in clusters]
     show(clusters, [*commands, *transactions], faults, gaps)
 
 
