@@ -55,6 +55,17 @@ impl Led {
         }
     }
 
+    /// How soon a follower needs what it lacks of this set.
+    pub fn need_of(&self, node: NodeId) -> Need {
+        if self.set.is_in_sync(node) || self.entering.contains(&node) {
+            Need::Awaited
+        } else if self.set.kind.is_internal {
+            Need::Internal
+        } else {
+            Need::Other
+        }
+    }
+
     /// Commits what is on the disks of all replicas in sync, this one's among them, if they are
     /// enough. True if there is more than before.
     pub fn commit(&mut self, flushed: Sequence) -> bool {
@@ -70,6 +81,16 @@ impl Led {
         self.committed = self.committed.max(all);
         moves
     }
+}
+
+/// The order in which a follower gets what it lacks of the sets that one link carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// Nothing of the set is committed without it: producers wait.
+    Awaited,
+    /// Groups and transactions depend on it, and it is small.
+    Internal,
+    Other,
 }
 
 /// How far a follower is in one set that is led here.
@@ -105,6 +126,17 @@ impl Sending {
             owed_bytes: 0,
             sets: BTreeMap::new(),
         }
+    }
+
+    /// The sets that are being filled, each with where that goes on; None: all of it was sent.
+    pub fn lacking(&self) -> impl Iterator<Item = (SetId, Option<(StreamId, Offset)>)> {
+        self.sets.iter().filter_map(|(set, phase)| match phase {
+            Phase::Filling(behind) => {
+                let next = behind.first_key_value();
+                Some((*set, next.map(|(stream, from)| (*stream, *from))))
+            }
+            Phase::Asked(..) | Phase::Live(_) => None,
+        })
     }
 
     pub fn owe(&mut self, group: Sequence, bytes: usize, now: Ticks) {

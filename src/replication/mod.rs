@@ -59,6 +59,8 @@ pub enum Plant {
     ReachedForGood,
     /// A follower that gets older records has all of them after one read.
     OneReadIsAll,
+    /// A follower gets what it lacks in the order in which the sets were made.
+    FilledByNumber,
     /// A follower passes over partitions that its metadata does not have yet.
     UnknownPassedOver,
     /// A leader goes on without a replica before the quorum has agreed.

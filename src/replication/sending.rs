@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
-use super::leading::{Phase, Sending};
-use super::replicator::{Replicator, Seat};
+use super::leading::{Need, Phase, Sending};
+use super::replicator::{Replicator, Role, Seat};
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
 use crate::journal::{Entry, ReadDone, ReadRequest, ReadToken, StreamId};
@@ -74,8 +74,10 @@ impl Replicator {
         }
     }
 
-    /// Reads what a follower lacks, until a read has to wait for the disk.
+    /// Reads what a follower lacks, the most urgent set first, until a read has to wait for the
+    /// disk.
     pub(super) fn fill_all(&mut self, node: NodeId, seat: &mut Seat<'_>, now: Now) {
+        let by_number = planted!(self, FilledByNumber);
         loop {
             let is_reading = self.reads.values().any(|(reader, _, _)| *reader == node);
             let Some(link) = self
@@ -89,12 +91,14 @@ impl Replicator {
             if sending.owed_bytes > OWED_BYTES_MAX {
                 return;
             }
-            let next = sending.sets.iter().find_map(|(set, phase)| match phase {
-                Phase::Filling(behind) => Some((*set, behind.first_key_value())),
-                Phase::Asked(..) | Phase::Live(_) => None,
-            });
-            let Some((set, next)) = next else { return };
-            let Some((stream, from)) = next.map(|(stream, from)| (*stream, *from)) else {
+            let need = |set| match self.roles.get(&set) {
+                Some(Role::Leads(led)) if !by_number => led.need_of(node),
+                _ => Need::Other,
+            };
+            let Some((set, next)) = sending.lacking().min_by_key(|(set, _)| need(*set)) else {
+                return;
+            };
+            let Some((stream, from)) = next else {
                 // It has all, or will once this is confirmed.
                 let mark = sending.sent.max(seat.journal.newest_staged());
                 sending.sets.insert(set, Phase::Live(mark));

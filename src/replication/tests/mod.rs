@@ -2,10 +2,11 @@
 //! does: power, disks, links, and news that come late.
 //!
 //! `stories` has one story per test, each with the mistakes that it must catch; `sets` has those of
-//! partitions that change their set, or share a leader with another one; `chance` draws many from
-//! seeds.
+//! partitions that change their set, or share a leader with another one; `filling` those of what a
+//! follower gets first; `chance` draws many from seeds.
 
 mod chance;
+mod filling;
 mod sets;
 mod stories;
 

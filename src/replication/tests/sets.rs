@@ -7,12 +7,8 @@ use crate::cluster::{Change, ChangeKind, Membership, ReplicaSet, SetId, Topic};
 use crate::replication::replicator::Role;
 
 impl Cluster {
-    /// A topic whose records are on this number of replicas before they are acknowledged.
-    fn create_with(&mut self, name: &str, min_in_sync: u16) {
-        let kind = SetKind {
-            min_in_sync,
-            is_internal: false,
-        };
+    /// A topic of three replicas, in sets of this kind.
+    pub(super) fn create_with(&mut self, name: &str, kind: SetKind) {
         let replicas = Replicas::Factor(3);
         let _ = self.decide(&Command::PrepareSets {
             replicas: replicas.clone(),
@@ -37,11 +33,23 @@ impl Cluster {
     }
 
     /// The partition of a topic that this node leads.
-    fn led_by(&self, place: usize, name: &str) -> (StreamId, SetId) {
+    pub(super) fn led_by(&self, place: usize, name: &str) -> (StreamId, SetId) {
         let mut all = self.topic(name).partitions();
         let found = all.find(|it| self.cast(it.stream).leader == place);
         let found = found.expect("each node leads one");
         (found.stream, found.set.expect("it is replicated"))
+    }
+
+    /// The quorum goes on without a node in one set, and with it in all others.
+    pub(super) fn put_out(&mut self, set: SetId, place: usize) {
+        let version = self.latest().set(set).expect("it is there").version;
+        let left = self.decide(&Command::LeaveInSync {
+            set,
+            version,
+            node: NODES[place],
+            has_lost: false,
+        });
+        left.expect("it was in sync");
     }
 
     /// The founding node takes a batch for a partition that only it has.
@@ -132,20 +140,19 @@ fn how_far_a_set_is_committed_is_told_for_each_set_of_a_leader() {
             other,
             stream,
         } = *cast;
-        cluster.create_with("second", 1);
+        let min_in_sync = 1;
+        cluster.create_with(
+            "second",
+            SetKind {
+                min_in_sync,
+                ..KIND
+            },
+        );
         let (second, set) = cluster.led_by(leader, "second");
         cluster.until("the cluster is whole", Cluster::is_whole);
         cluster.cut(NODES[leader], NODES[one]);
         cluster.nodes[leader].is_mute = true;
-        let version = cluster.latest().set(set).expect("it is there").version;
-        let node = NODES[one];
-        let left = cluster.decide(&Command::LeaveInSync {
-            set,
-            version,
-            node,
-            has_lost: false,
-        });
-        left.expect("it was in sync");
+        cluster.put_out(set, one);
 
         assert!(cluster.append(leader, stream), "it leads");
         (0..3).for_each(|_| assert!(cluster.append(leader, second), "it leads"));
@@ -254,7 +261,7 @@ fn a_record_that_waits_when_its_partition_changes_its_set_is_not_forgotten() {
 fn a_topic_made_anew_has_nothing_of_the_one_that_was_deleted() {
     fn story(cluster: &mut Cluster, cast: &Cast) {
         let next = cluster.latest().next_stream();
-        cluster.create_with("second", 2);
+        cluster.create_with("second", KIND);
         let (stream, _) = cluster.led_by(cast.leader, "second");
         let topic = cluster.topic("second");
         let index = topic.partitions().position(|it| it.stream == stream);
@@ -272,7 +279,7 @@ fn a_topic_made_anew_has_nothing_of_the_one_that_was_deleted() {
             let latest = cluster.versions.last_mut().expect("there is one");
             latest.use_streams_again(next);
         }
-        cluster.create_with("second", 2);
+        cluster.create_with("second", KIND);
         let place = cluster.topic("second").partition(index);
         let stream = place.expect("it has as many").stream;
         let leader = cluster.cast(stream).leader;
