@@ -50,7 +50,8 @@ impl<'a> Schedule<'a> {
         // The route's shares are for all producers, also those that send no more.
         let idle = f64::from(plan.producers) / f64::from(plan.all_producers());
         let record_ns = record_ns * idle;
-        let request_records = f64::from(batch_records) * f64::from(plan.request_batches);
+        let batches = plan.batches_per_request(route.leaders.len());
+        let request_records = f64::from(batch_records) * batches;
         Self {
             start_ns: AtomicU64::new(now_ns + START_AFTER_NS),
             record_ns,
@@ -411,6 +412,18 @@ mod tests {
         assert_eq!(latencies.len(), 500);
         let ms = |quantile| latencies.value_at_quantile(quantile) / 1_000_000;
         assert_eq!((ms(0.0), ms(1.0)), (6, 505));
+    }
+
+    #[test]
+    fn a_batch_fills_for_the_whole_linger_however_many_leaders_share_the_partitions() {
+        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        (plan.producers, plan.partitions, plan.request_batches) = (2, 6, 6);
+        (plan.rate, plan.linger) = (Some(120_000), Duration::from_millis(5));
+
+        let records = [1, 2, 6].map(|leaders| plan.batch_records_max(leaders));
+
+        // Each producer has 10,000 records a second for each partition.
+        assert_eq!(records, [50; 3]);
     }
 
     #[test]

@@ -204,9 +204,16 @@ impl Plan {
             return u32::MAX;
         };
         let requests = f64::from(self.producers) * leaders as f64;
-        let batches = requests * f64::from(self.request_batches);
+        let batches = requests * self.batches_per_request(leaders);
         let each = rate as f64 * self.linger.as_secs_f64() / batches;
         each.clamp(1.0, f64::from(u32::MAX)) as u32
+    }
+
+    /// On average over this number of leaders. A request has at most one batch for each partition
+    /// of its leader: just one, if producers follow leaders.
+    pub(super) fn batches_per_request(&self, leaders: usize) -> f64 {
+        let partitions = self.all_partitions() as f64 / leaders as f64;
+        f64::from(self.request_batches).min(partitions)
     }
 
     /// Refuses a plan that cannot be run, before anything is changed.
