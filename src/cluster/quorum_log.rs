@@ -522,7 +522,10 @@ impl QuorumLog {
                 self.ahead = Some(self.archive.metadata().clone());
             }
             _ if !self.quorum.leads() => {
-                self.ahead = None;
+                if self.ahead.take().is_some() {
+                    // They may rest on changes that are never decided. The next leader is asked.
+                    self.refused.clear();
+                }
                 self.early.clear();
             }
             _ => {}

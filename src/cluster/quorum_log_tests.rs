@@ -92,12 +92,10 @@ impl Cluster {
         first.copy = archive.metadata().clone();
         let founded = QuorumLog::found(NodeId(1), archive, "c", &mut first.world.journal, seed);
         first.log = Some(founded.expect("there is room"));
-        for change in [2, 3]
-            .map(NodeId)
-            .into_iter()
-            .flat_map(|node| [VoterChange::Learner(node), VoterChange::Voter(node)])
-        {
-            cluster.until(|cluster| cluster.log(0).change_voters(change));
+        for (place, node) in [(1, NodeId(2)), (2, NodeId(3))] {
+            cluster.until(|cluster| cluster.log(0).change_voters(VoterChange::Learner(node)));
+            cluster.until(|cluster| cluster.log(place).last() > 0);
+            cluster.until(|cluster| cluster.log(0).change_voters(VoterChange::Voter(node)));
         }
         cluster.until(|cluster| {
             cluster
@@ -285,6 +283,24 @@ fn what_only_a_newer_version_knows_is_refused_and_the_link_stays() {
         matches!(refusal, super::super::Refusal::NotPossible { .. }),
         "{refusal:?}"
     );
+}
+
+/// The next leader's first entry has the version of the change that was never decided.
+#[test]
+fn a_refusal_that_rests_on_what_a_deposed_leader_only_proposed_is_told_to_nobody() {
+    let mut cluster = Cluster::new(7);
+    assert_eq!(cluster.at_rest()[0], 0, "the founder leads");
+    cluster.seats[0].trouble = Some(Trouble::Mute);
+    let asked = [5, 6].map(|id| cluster.propose(0, &create("t", id)));
+    cluster.until(|cluster| cluster.seats[1..].iter().any(Seat::leads));
+
+    cluster.seats[0].trouble = None;
+    cluster.until(|cluster| cluster.seats[0].answers.len() == asked.len());
+
+    let [first, second] = asked.map(|token| cluster.seats[0].answers[&token].clone());
+    assert!(first.is_ok(), "{first:?}");
+    let is_odd = matches!(second, Err(super::super::Refusal::NotPossible { .. }));
+    assert!(second.is_err() && !is_odd, "{second:?}");
 }
 
 /// Whatever fails, a topic that was made stays, no proposal is answered twice, and all agree.

@@ -118,7 +118,12 @@ fn a_node_tries_to_lead_only_once_its_snapshot_is_on_the_disk() {
     let about = snapshot.mut_snapshot().mut_metadata();
     (about.index, about.term) = (94, 3);
     about.mut_conf_state().voters = NODES.map(number).to_vec();
-    let mut quorum = Quorum::joining(own);
+    // It has a vote, and lacks more than the leader has as entries.
+    let mut kept = Kept::default();
+    let voters = Voters::of(snapshot.get_snapshot().get_metadata().get_conf_state());
+    kept.hard.commit = 1;
+    kept.begin((1, 1), voters);
+    let mut quorum = Quorum::with(own, kept, 1);
     let hear = |quorum: &mut Quorum, message: &Message| {
         let bytes = encode(message).expect("nodes say that");
         quorum.hear(leader, &bytes).expect("it is sound");

@@ -326,7 +326,7 @@ impl Quorum {
             MessageType::MsgHeartbeat => message.commit > 0,
             kind => kind == MessageType::MsgHeartbeatResponse,
         };
-        if (is_vote || is_of_lost) && self.last() == 0 {
+        if self.last() == 0 && (is_vote || is_of_lost || self.would_count(&message)) {
             return Ok(());
         }
         self.check(&message)?;
@@ -431,19 +431,20 @@ impl Quorum {
         if !snapshot.is_empty() {
             let about = snapshot.get_metadata();
             let voters = Voters::of(about.get_conf_state());
-            store.begin((about.index, about.term), voters.clone());
+            store.begin((about.index, about.term), voters);
             self.applied = about.index;
             step.snapshot = Some(Agreed {
                 index: about.index,
                 term: about.term,
                 data: Some(snapshot.data.to_vec()),
             });
-            step.record = Some(store.whole_record(about.index, &voters));
         }
         store.append(&entries);
-        if must_be_kept && step.snapshot.is_none() {
-            step.record = Some(store.step_record(&entries));
-        }
+        step.record = match &step.snapshot {
+            // Entries may have come behind the snapshot since the last step.
+            Some(snapshot) => Some(store.whole_record(snapshot.index, &store.voters)),
+            None => must_be_kept.then(|| store.step_record(&entries)),
+        };
         self.node.advance_append_async(ready);
         if is_planted("commit without own flush") && self.leads() {
             self.node.on_persist_ready(step.number);

@@ -14,7 +14,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::codec::encode;
 use super::{Messages, Quorum, Voters, node, number};
-use crate::base::NodeId;
+use crate::base::{NodeId, is_planted};
 
 /// No disk forgets as many elections.
 const TERMS_FORGOTTEN_MAX: u64 = 1_024;
@@ -84,6 +84,14 @@ impl Quorum {
         self.past.unsent.extend(message);
     }
 
+    /// True for a snapshot by which this node has a vote. An empty node does not take it: it has
+    /// forgotten what it had confirmed, so it could make a majority with a leader that was deposed.
+    /// The other voters take its vote away first, which such a leader can not bring about.
+    pub(super) fn would_count(&self, message: &Message) -> bool {
+        let state = message.get_snapshot().get_metadata().get_conf_state();
+        state.voters.contains(&number(self.own)) && !is_planted("an empty node counts")
+    }
+
     /// Deals with what would be a second vote. False: the message is nothing of that kind.
     pub(super) fn was_forgotten(&mut self, message: &Message) -> bool {
         let (kind, from) = (message.get_msg_type(), node(message.from));
@@ -105,7 +113,9 @@ impl Quorum {
                 if !message.reject && self.term() < last && !self.leads() =>
             {
                 self.node.raft.become_follower(last, raft::INVALID_ID);
-                let _ = self.node.campaign();
+                if self.may_stand() {
+                    let _ = self.node.campaign();
+                }
             }
             _ => return false,
         }

@@ -57,8 +57,10 @@ impl World {
             ],
         };
         for change in steps {
-            if let Change::Pair(_) = change {
-                world.until(Self::all_have_some);
+            match change {
+                Change::Pair(_) => world.until(Self::all_have_some),
+                Change::Voter(id) => world.until(|world| world.quorum(id).last() > 0),
+                Change::Learner(_) => {}
             }
             world.until(|world| world.quorum(NODES[0]).propose_voters(change));
         }
@@ -66,10 +68,10 @@ impl World {
         world
     }
 
-    /// No learner waits for a snapshot any more.
+    /// Each learner has a snapshot on its disk.
     fn all_have_some(&mut self) -> bool {
         let has_some = |node: &Node| node.quorum.as_ref().is_some_and(|it| it.last() > 0);
-        self.nodes.values().all(has_some)
+        (self.nodes.values()).all(|node| has_some(node) && node.writing.is_empty())
     }
 
     /// As far as all of them know.
@@ -122,6 +124,7 @@ impl World {
         node.quorum.as_mut().expect("it is up")
     }
 
+    #[track_caller]
     fn until(&mut self, mut is_so: impl FnMut(&mut Self) -> bool) {
         for _ in 0..20_000 {
             if is_so(self) {
@@ -552,5 +555,7 @@ fn what_no_sound_node_says_is_refused_and_harms_nobody() {
     }
 }
 
+#[path = "empty_tests.rs"]
+mod empty;
 #[path = "joining_tests.rs"]
 mod joining;
