@@ -36,6 +36,12 @@ impl QuorumLog {
         self.is_outdated
     }
 
+    /// True after `settle` if more is decided than is applied here: the journal takes nothing. What
+    /// this node knows of leaders may be wrong by now.
+    pub fn is_held_up(&self) -> bool {
+        !self.decided.is_empty() && !self.archive.is_replacing()
+    }
+
     pub(super) fn begin_records_anew(&mut self, journal: &mut Journal) {
         let is_still = self.unkept.is_empty() && self.decided.is_empty();
         let is_kept = self.archive.is_kept(journal);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::admin::replicas::{Several, count};
-use crate::base::{NodeId, Now, Span, Ticks};
+use crate::base::{NodeId, Now, Span, Ticks, is_planted};
 use crate::cluster::growth::{Follower, STEADY};
 use crate::cluster::quorum::Change as VoterChange;
 use crate::cluster::{Command, INTERNAL_TOPICS, Placement, QuorumLog, Replicas, Topic};
@@ -115,15 +115,24 @@ impl Shard {
         if let Some(missed) = missed {
             seen = seen.cut_off_from(missed);
         }
+        let is_current = peers.is_none_or(|peers| peers.is_current(&seen.voters, now));
+        seen.is_unsure = !is_current && !is_planted("an unsure leader judges");
         if seen == self.metadata.quorum {
             return;
         }
         match (self.metadata.quorum.is_cut_off(), seen.is_cut_off()) {
+            (false, true) if seen.missed.is_empty() => tracing::warn!(
+                "the disk has no room for changes of the metadata: until it has, this node takes \
+                 records only for partitions that it alone has"
+            ),
             (false, true) => tracing::warn!(
                 missed = ?seen.missed,
                 "most nodes do not answer, or the one that leads the metadata does not: until they \
                  do, this one takes records only for partitions that it alone has"
             ),
+            (true, false) if self.metadata.quorum.missed.is_empty() => {
+                tracing::info!("the metadata is up to date again: this node goes on");
+            }
             (true, false) => tracing::info!("the other nodes answer again: this one goes on"),
             _ => {}
         }
@@ -134,6 +143,7 @@ impl Shard {
 
     pub(super) fn learn_quorum(&mut self, seen: QuorumSeen) {
         let is_cut_off = seen.is_cut_off();
+        self.owner.is_unsure = is_cut_off || seen.is_unsure;
         self.metadata.quorum = seen;
         self.owner.cut_off(is_cut_off, &mut self.turn.outbox);
     }
@@ -252,7 +262,9 @@ fn change_voters(nodes: &mut Nodes, quorum: &mut QuorumLog, now: Ticks) {
     let mut seen = Vec::new();
     for (node, contact) in nodes.peers.contacts() {
         let is_there = contact.link.is_some();
-        let is_admitted = nodes.admitted.get(&node) == Some(&contact.process);
+        // The change that took its vote away may have been lost with a leadership.
+        let has_vote = quorum.voters().voters.contains(&node);
+        let is_admitted = nodes.admitted.get(&node) == Some(&contact.process) && !has_vote;
         let is_empty = !contact.has_quorum && !is_admitted;
         if is_there && (!quorum.voters().contains(node) || is_empty) {
             if quorum.change_voters(VoterChange::Learner(node)) {

@@ -1,6 +1,6 @@
 //! Who leads the metadata of several nodes, as every shard may tell it.
 
-use crate::base::NodeId;
+use crate::base::{NodeId, is_planted};
 use crate::cluster::QuorumLog;
 
 /// What shard 0 knows of the quorum, and tells the other shards when it changes.
@@ -14,6 +14,10 @@ pub struct QuorumSeen {
     pub learners: Vec<NodeId>,
     /// The nodes without which this one is cut off, if it is.
     pub missed: Vec<NodeId>,
+    /// It hears what is decided, and its disk has no room for that.
+    pub is_held_up: bool,
+    /// It goes on, but may not have heard of other leaders yet: see `Peers::is_current`.
+    pub is_unsure: bool,
 }
 
 impl QuorumSeen {
@@ -26,12 +30,15 @@ impl QuorumSeen {
             voters: voters.voters.clone(),
             learners: voters.learners.iter().chain(joining).copied().collect(),
             missed: Vec::new(),
+            is_held_up: quorum.is_held_up() && !is_planted("old metadata is believed"),
+            is_unsure: false,
         }
     }
 
-    /// This node has lost the quorum: others may lead in its place without its knowing it.
+    /// This node has lost the quorum, or can not follow it: others may lead in its place without
+    /// its knowing it.
     pub fn is_cut_off(&self) -> bool {
-        !self.missed.is_empty()
+        !self.missed.is_empty() || self.is_held_up
     }
 
     /// It is cut off, though it reaches most nodes: these go on without it.

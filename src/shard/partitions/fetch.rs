@@ -109,6 +109,9 @@ impl Owner {
         ask.first_whole = first;
         let plan = match self.partitions.plan_read(part.stream, &ask) {
             Ok(plan) => plan,
+            Err(error @ LogError::OffsetOutOfRange { end, .. }) if ask.from > end => {
+                return Begun::Ended(Err(self.unless_unsure(error, part.stream)));
+            }
             Err(error) => return Begun::Ended(Err(error)),
         };
         let fetched = FetchedPart {

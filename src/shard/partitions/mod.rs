@@ -83,6 +83,8 @@ pub struct Owner {
     full: bool,
     /// Other nodes may lead what is replicated: their clients are sent there.
     is_cut_off: bool,
+    /// Another node may lead by now: see `unless_unsure`.
+    pub is_unsure: bool,
     /// This process did nothing for long, and hears by then who leads.
     doubts_until: Ticks,
     /// None until the metadata is known.
@@ -120,6 +122,7 @@ impl Owner {
             failed: false,
             full: false,
             is_cut_off: false,
+            is_unsure: false,
             doubts_until: Ticks(0),
             retention: None,
             reported_damage: ReportedDamage::default(),
@@ -217,6 +220,16 @@ impl Owner {
             }
         }
         self.is_cut_off = is_cut_off;
+    }
+
+    /// For an error that says that a client is ahead of a partition. It may be, if another node has
+    /// led meanwhile. Such errors are final: a consumer would go on at the beginning or at the end,
+    /// and some producers give up.
+    fn unless_unsure(&self, error: LogError, stream: StreamId) -> LogError {
+        match self.is_unsure && self.partitions.is_shared(stream) {
+            true => LogError::NotLeader,
+            false => error,
+        }
     }
 
     /// The process did nothing for half a second or more, and another node may lead by now. This

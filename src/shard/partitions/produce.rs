@@ -158,6 +158,9 @@ impl Owner {
                     pending.parts.push_front(part);
                     return Some(pending);
                 }
+                Err(error @ LogError::OutOfOrderSequence { .. }) => {
+                    Err(self.unless_unsure(error, part.stream))
+                }
                 Err(error) => Err(error),
             };
             pending.check = None;

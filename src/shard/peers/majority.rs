@@ -25,6 +25,18 @@ impl Contact {
 }
 
 impl Peers {
+    /// False if others may have decided what is not known here: most voters have not answered on a
+    /// link within a session, or a node has newer metadata. Unlike `lost_quorum` it allows nothing
+    /// for a process that has just woken up, nor for one that is catching up.
+    pub fn is_current(&self, voters: &[NodeId], now: Ticks) -> bool {
+        let linked = || self.contacts().filter(|(_, it)| it.link.is_some());
+        let is_fresh = |lived| lived > self.woke && now.since(lived) < SESSION;
+        let answer = linked().filter(|(_, it)| is_fresh(it.lived_at()));
+        let answer = answer.map(|(node, _)| node).chain([self.own]);
+        let is_majority = answer.filter(|node| voters.contains(node)).count() * 2 > voters.len();
+        is_majority && linked().all(|(_, it)| it.version <= self.version)
+    }
+
     /// The voters that have answered nothing for a session, if this node is cut off from the quorum
     /// without them. `leader` is the quorum's, as far as is known here.
     pub fn lost_quorum(

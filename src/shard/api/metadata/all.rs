@@ -202,6 +202,7 @@ impl Shard {
             has_news: self.has_news(),
             waited_for: self.waited_for(),
             missed: self.metadata.quorum.missed.clone(),
+            is_held_up: self.metadata.quorum.is_held_up,
         }
     }
 }

@@ -32,6 +32,8 @@ pub struct StateVersion {
     pub waited_for: Vec<NodeId>,
     /// Without these nodes this one has lost the quorum: nothing that is replicated has a leader.
     pub missed: Vec<NodeId>,
+    /// The same holds while this one can not follow the quorum.
+    pub is_held_up: bool,
 }
 
 /// What a reply depends on besides that state.

@@ -33,7 +33,7 @@ const STEPS: u64 = 600;
 /// cleaning and compaction come with them.
 const SEGMENT_BYTES: ByteCount = ByteCount::kib(256);
 /// No file finds room, not even in place of one that is removed.
-const FULL: DiskFaults = DiskFaults {
+pub const FULL: DiskFaults = DiskFaults {
     capacity: ByteCount(0),
     ..DiskFaults::NONE
 };
@@ -130,7 +130,7 @@ fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
 }
 
 /// A whole cluster with the topics of a run, which lie on all of its shards.
-fn cluster_of(seed: u64) -> Cluster {
+pub fn cluster_of(seed: u64) -> Cluster {
     let is_plain = FOUND.contains(&seed);
     let shards = if is_plain { 1 } else { 1 + (seed % 2) as u16 };
     let mut cluster = Cluster::down(seed, shards);

@@ -37,6 +37,7 @@ mod transactional_offsets;
 mod transactions;
 mod trusting;
 mod unequal;
+mod unsure;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

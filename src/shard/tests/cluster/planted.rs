@@ -22,7 +22,7 @@ use crate::wire::messages::*;
 
 /// What the story comes to, and what with the bug.
 #[track_caller]
-fn check<T: PartialEq + Debug>(bug: &'static str, ends: [T; 2], story: impl Fn() -> T) {
+pub fn check<T: PartialEq + Debug>(bug: &'static str, ends: [T; 2], story: impl Fn() -> T) {
     let [right, wrong] = ends;
     let planted = plant(bug);
     assert_eq!(story(), wrong, "with the bug: {bug}");
@@ -30,13 +30,13 @@ fn check<T: PartialEq + Debug>(bug: &'static str, ends: [T; 2], story: impl Fn()
     assert_eq!(story(), right, "without the bug: {bug}");
 }
 
-fn code_of(told: &ProduceResponse) -> ErrorCode {
+pub fn code_of(told: &ProduceResponse) -> ErrorCode {
     let code = told.responses[0].partition_responses[0].error_code;
     ErrorCode::from_i16(code).expect("a known code")
 }
 
 /// The next record of an idempotent producer.
-fn numbered(number: i32) -> ProduceRequest {
+pub fn numbered(number: i32) -> ProduceRequest {
     let value = number.to_string();
     let batch = BatchBuilder::new().producer(9, 0, number);
     let batch = batch.value(1_760_000_000_000, value.as_bytes()).build();

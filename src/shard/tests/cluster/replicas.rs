@@ -30,6 +30,14 @@ struct Stored {
     producers: Vec<ProducerFacts>,
 }
 
+/// A snapshot of a partition, as `log::snapshot` describes its bytes.
+#[derive(Debug, Default)]
+struct Remembered {
+    /// Of each producer, the newest first.
+    batches: Vec<Vec<Vec<u8>>>,
+    all_else: Vec<u8>,
+}
+
 /// A partition whose replicas are compared.
 struct Subject {
     name: String,
@@ -129,8 +137,11 @@ impl Cluster {
                 let [first, other] = stored.map(|it| it.batches.get(at));
                 assert_eq!(first, other, "other records: {which}");
             }
-            let [first, other] = nodes.map(|node| self.snapshot(node, place));
-            assert_eq!(first, other, "other producer state or epochs: {which}");
+            let [first, other] = nodes.map(|node| Remembered::of(&self.snapshot(node, place)));
+            assert!(
+                first.agrees_with(&other),
+                "other producer state or epochs: {which}\n{first:?}\n{other:?}"
+            );
         }
         let [first, other] = nodes.map(|node| self.history(node, place));
         assert_eq!(first, other, "other offsets or epochs: {which}");
@@ -213,6 +224,35 @@ impl Cluster {
             });
         }
         found
+    }
+}
+
+impl Remembered {
+    fn of(snapshot: &[u8]) -> Self {
+        let (mut rest, mut found) = (snapshot, Self::default());
+        let mut take = |count: usize| rest.split_off(..count).expect("it is whole");
+        let head = take(3);
+        let epochs = take(12 * usize::from(u16::from_le_bytes([head[1], head[2]])));
+        found.all_else = [head, epochs].concat();
+        let producers = u32::from_le_bytes(take(4).try_into().expect("there are four"));
+        for _ in 0..producers {
+            found
+                .all_else
+                .extend(take(if head[0] == 1 { 10 } else { 14 }));
+            let batches = usize::from(take(1)[0]);
+            let batches = take(24 * batches).chunks(24).rev();
+            found.batches.push(batches.map(<[u8]>::to_vec).collect());
+        }
+        found.all_else.extend(rest);
+        found
+    }
+
+    /// A batch that was cut has pushed an older one out of the five that are kept. That one is not
+    /// sent again: its producer had the answer before it sent the other.
+    fn agrees_with(&self, other: &Self) -> bool {
+        let mut both = self.batches.iter().zip(&other.batches);
+        self.all_else == other.all_else
+            && both.all(|(own, other)| own.starts_with(other) || other.starts_with(own))
     }
 }
 
