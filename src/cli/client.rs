@@ -10,6 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::{Request, VersionRange};
 
 use crate::base::NodeId;
+use crate::load::in_turn::first_answer;
 use crate::shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
 use crate::wire::client;
 use crate::wire::messages::{
@@ -39,20 +40,17 @@ pub struct Client {
 
 impl Client {
     /// Connects to the first of `bootstrap_servers`, which have commas between them, that answers,
-    /// and asks which versions it speaks. Fails as the first of them has.
+    /// and asks which versions it speaks. One that is silent holds up the next for 1 s, and is
+    /// still used if it answers first. Fails as the first of them has.
     pub fn connect(bootstrap_servers: &str) -> Result<Self, Failure> {
-        let next = "start one with 'thalweg serve', or name another with --bootstrap-server \
-                    HOST:PORT";
-        let servers = bootstrap_servers.split(',').map(str::trim);
-        let mut first = None;
-        for server in servers.filter(|server| !server.is_empty()) {
-            match Self::reach(server, next) {
-                Err(failure) if failure.may_pass() => _ = first.get_or_insert(failure),
-                done => return done,
-            }
-        }
+        let reach = |server: String| {
+            let next = "start one with 'thalweg serve', or name another with --bootstrap-server \
+                        HOST:PORT";
+            Self::reach(&server, next)
+        };
+        let found = first_answer(each_of(bootstrap_servers), reach, |it| !it.may_pass());
         let nowhere = "--bootstrap-server is empty; write it as HOST:PORT";
-        Err(first.unwrap_or_else(|| Failure::usage(nowhere)))
+        found.unwrap_or_else(|| Err(Failure::usage(nowhere)))
     }
 
     /// As `connect`, to a broker of the cluster, at the address that clients are told.
@@ -88,8 +86,8 @@ impl Client {
     /// For whom the first of `bootstrap_servers` that answers waits, before it serves clients.
     /// None: it serves, or none answers.
     pub fn awaited(bootstrap_servers: &str) -> Option<Vec<Awaited>> {
-        let mut servers = bootstrap_servers.split(',').map(str::trim);
-        let client = servers.find_map(|server| Self::greet_at(server, "").ok())?;
+        let greet = |server: String| Self::greet_at(&server, "");
+        let client = first_answer(each_of(bootstrap_servers), greet, |_| false)?.ok()?;
         client.waits_for()
     }
 
@@ -270,6 +268,17 @@ impl Client {
         let waited = waited.unwrap_or(REPLY_WAIT);
         lost(&self.address, is_broker, waited, error)
     }
+}
+
+/// The servers of a list with commas, each once: a silent one would hold us up again.
+fn each_of(list: &str) -> Vec<String> {
+    let mut servers: Vec<String> = Vec::new();
+    for server in list.split(',').map(str::trim) {
+        if !server.is_empty() && !servers.iter().any(|known| known == server) {
+            servers.push(server.to_owned());
+        }
+    }
+    servers
 }
 
 /// What is said of a broker that does not serve clients yet.

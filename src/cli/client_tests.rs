@@ -107,10 +107,7 @@ fn answered(answer: &'static [u8]) -> Failure {
     let address = listener.local_addr().expect("its address").to_string();
     let peer = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("it was called");
-        let mut length = [0; 4];
-        stream.read_exact(&mut length).expect("a request");
-        let mut request = vec![0; u32::from_be_bytes(length) as usize];
-        stream.read_exact(&mut request).expect("all of it");
+        read_request(&mut stream);
         stream.write_all(answer).expect("it listens");
     });
     let failure = Client::connect(&address).expect_err("it is no broker");
@@ -131,4 +128,49 @@ fn an_answer_to_another_request_is_not_taken_for_ours() {
 
     let told = "does not speak Kafka";
     assert!(failure.message.contains(told), "{}", failure.message);
+}
+
+/// A broker that answers one greeting.
+fn greeter() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("its address").to_string();
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("it was called");
+        read_request(&mut stream);
+        // ApiVersions 3 to request 1: no error, no requests, no throttle, no tags.
+        let answer = [0, 0, 0, 12, 0, 0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
+        stream.write_all(&answer).expect("it listens");
+    });
+    address
+}
+
+fn read_request(stream: &mut TcpStream) {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).expect("a request");
+    let mut request = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut request).expect("all of it");
+}
+
+/// `ask` gets a frozen server and a good one, and must be done before it has given up the first.
+fn check_passes_over(ask: impl Fn(&str, &str)) {
+    let frozen = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let first = frozen.local_addr().expect("its address");
+    let second = greeter();
+
+    ask(&format!("{first},{second}"), &second);
+
+    let (mut stream, _) = frozen.accept().expect("it was called");
+    read_request(&mut stream);
+    stream.set_nonblocking(true).expect("it is ours");
+    let more = stream.read(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(more, Err(ErrorKind::WouldBlock), "it was waited out");
+}
+
+#[test]
+fn a_server_that_takes_the_connection_and_is_silent_is_not_waited_out() {
+    check_passes_over(|servers, good| {
+        let client = Client::connect(servers).expect("the second answers");
+        assert_eq!(client.address, good);
+    });
+    check_passes_over(|servers, _| assert!(Client::awaited(servers).is_none()));
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use crate::load::in_turn::first_answer;
 use crate::wire::ErrorCode;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
@@ -264,8 +265,11 @@ impl Cluster {
     /// Whether any address that clients are told has ever led to a broker: one that leads nowhere
     /// from the start is wrong, and waiting does not mend it.
     fn is_reachable(&mut self) -> bool {
-        let mut told = self.addresses.values();
-        self.reached = self.reached || told.any(|address| Client::connect_told(address).is_ok());
+        if !self.reached {
+            let told = self.addresses.values().cloned().collect();
+            let reach = |address: String| Client::connect_told(&address);
+            self.reached = matches!(first_answer(told, reach, |_| false), Some(Ok(_)));
+        }
         self.reached
     }
 

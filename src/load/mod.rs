@@ -3,7 +3,7 @@
 //! Knows: schedules, pre-encoded batches, stamped records, the ledger, latency histograms,
 //! blocking sockets and the threads that own them, what /proc says about a local broker.
 //! Must not know: our broker, its rooms, presets, reports, how a run is shown.
-//! May use: `base`, `wire`. Used by: `cli` (demo), and by the `loadgen` package.
+//! May use: `base`, `wire`. Used by: `cli` (demo, `in_turn`), and by the `loadgen` package.
 //!
 //! Always: every record names its producer and its place in the stream; what was acknowledged is
 //! read back and compared, and a run with a loss reports no speed.
@@ -30,6 +30,7 @@ mod reader;
 mod replies;
 
 pub mod admin;
+pub mod in_turn;
 mod measure;
 pub mod process;
 
