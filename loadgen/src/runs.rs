@@ -2,17 +2,19 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use serde::Serialize;
 use thalweg::base::ByteCount;
+use thalweg::load::admin::Admin;
+use thalweg::load::in_turn::first_answer;
 use thalweg::load::{Latencies, Outcome, run};
 
 use crate::limits::{Bounds, Marks, Measured};
@@ -27,8 +29,6 @@ use crate::watch::{Local, Watch};
 
 /// For each of the cells of a measurement of the device before a run, and after it.
 const SECONDS_EACH: f64 = 0.12;
-/// A broker of a cluster; otherwise the next is tried.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// What every command that drives a broker takes.
 #[derive(Args, Clone, Debug)]
@@ -245,14 +245,13 @@ impl RunArguments {
 
 /// Of one broker its address, whether it answers or not: the run says why.
 fn first_that_answers(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
-    let answers = |it: &&SocketAddr| TcpStream::connect_timeout(it, ANSWERS_WITHIN).is_ok();
+    // A frozen broker takes connections, too: only its answer counts.
+    let greet = |broker| Admin::connect(broker).map(|_| broker);
     let found = match brokers {
-        [only] => Some(only),
-        several => several.iter().find(answers),
+        [only] => Some(*only),
+        several => first_answer(several.to_vec(), greet, |_| false).and_then(Result::ok),
     };
-    found
-        .copied()
-        .ok_or_else(|| format!("none of {brokers:?} answers"))
+    found.ok_or_else(|| format!("none of {brokers:?} answers"))
 }
 
 /// Runs a plan and says what it came to.
@@ -507,6 +506,24 @@ fn write_percentiles(file: &Path, latencies: &Latencies) -> std::io::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broker_that_takes_the_connection_and_is_silent_is_not_chosen() {
+        use std::io::Read;
+
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let brokers = listeners.each_ref().map(|it| it.local_addr().unwrap());
+        let [_frozen, good] = listeners;
+        std::thread::spawn(move || {
+            let (mut stream, _) = good.accept().unwrap();
+            // ApiVersions 3 to request 0: no error, no requests, no throttle, no tags.
+            let answer = [0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
+            stream.write_all(&answer).unwrap();
+            stream.read_to_end(&mut Vec::new())
+        });
+
+        assert_eq!(first_that_answers(&brokers), Ok(brokers[1]));
+    }
 
     #[test]
     fn days_become_dates_across_leap_years() {
