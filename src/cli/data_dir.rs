@@ -206,11 +206,13 @@ pub fn shard_directories(path: &Path) -> Vec<PathBuf> {
 /// a shard made anew in its place would have lost everything.
 fn check_known(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Result<(), Failure> {
     if let Some(node) = node.filter(|node| *node != manifest.node) {
+        let own = manifest.node.0;
         return Err(Failure::data_dir(format!(
-            "{} belongs to node {}, and node.id is {}",
+            "{} belongs to node {own}, and node.id is {}; the machine that has this data must be \
+             node {own}: start it with --node-id {own}, and in a cluster {}, the same on all nodes",
             path.display(),
-            manifest.node.0,
-            node.0
+            node.0,
+            super::peers::how_to_be(manifest.node)
         )));
     }
     for shard in &manifest.shards {

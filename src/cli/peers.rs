@@ -2,6 +2,7 @@
 
 pub mod bootstrap;
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 
 use uuid::Uuid;
@@ -139,11 +140,30 @@ impl PeerList {
         let (host, port) = (self.own.host.clone(), self.own.port);
         let addresses = HostPort { host, port }.resolve_own("--peers")?;
         let listeners = bind::patiently(|| Listeners::bind(&addresses, cores));
-        let listeners = listeners.map_err(|error| bind::unavailable(&error, "--peers"))?;
+        let listeners = listeners.map_err(|error| {
+            let mut failure = bind::unavailable(&error, "--peers");
+            // Without --node-id the data directory says which of the list this node is.
+            if error.error.kind() == ErrorKind::AddrNotAvailable {
+                failure.message += &format!(
+                    "; by --node-id or by its data this machine is node {}: {}",
+                    self.own.node.0,
+                    how_to_be(self.own.node)
+                );
+            }
+            failure
+        })?;
         Ok(Peers {
             list: self.clone(),
             listeners,
         })
+    }
+}
+
+/// What to do with `--peers`, so that a machine has this number. Places count from 1.
+pub(super) fn how_to_be(node: NodeId) -> String {
+    match node.0 {
+        0 => "write it as 0@HOST:PORT in --peers".to_owned(),
+        node => format!("put it at place {node} of --peers (or write it as {node}@HOST:PORT)"),
     }
 }
 

@@ -4,6 +4,8 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
+use thalweg::runtime::probe::free_ports;
+
 use super::support::{Broker, Scratch, refusal, serve, system};
 
 const UNAVAILABLE: Option<i32> = Some(69);
@@ -210,4 +212,35 @@ fn a_container_that_refuses_the_driver_that_was_asked_for_is_named_with_the_way_
         check(command, UNAVAILABLE, words);
         assert!(!data_dir.exists(), "nothing was touched");
     }
+}
+
+/// Addresses of this machine that nobody has.
+fn free<const N: usize>() -> [String; N] {
+    let free = free_ports(N).expect("they are free");
+    std::array::from_fn(|place| format!("127.0.0.1:{}", free[place].port()))
+}
+
+#[test]
+fn a_node_with_data_that_is_given_another_number_is_told_its_place_in_the_list() {
+    let scratch = Scratch::new("refuse-number");
+    let data_dir = scratch.path("data");
+    let broker = Broker::start(&data_dir, &["--cores", "1", "--allow-buffered"]);
+    assert_eq!(broker.stop().0, Some(0));
+    let secret = scratch.path("secret").display().to_string();
+    fs::write(&secret, "a secret").expect("a file");
+    let [first, second, third] = free();
+    let place = "put it at place 1 of --peers";
+
+    let list = format!("{first},{second},{third}");
+    let command = serve(&data_dir, &["--node-id", "3", "--peers", &list]);
+    let words = ["belongs to node 1, and node.id is 3", "--node-id 1", place];
+    check(command, DATA_DIR, &words);
+
+    // No machine has this address, and the node ends before it dials.
+    let list = format!("203.0.113.1:9192,{second},{third}");
+    let command = serve(
+        &data_dir,
+        &["--peer-secret-file", &secret, "--peers", &list],
+    );
+    check(command, UNAVAILABLE, &["this machine is node 1", place]);
 }
