@@ -6,12 +6,14 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use super::support::{Scratch, system, wait_for};
-use super::{Said, ask, doctor, free_port};
+use super::{Said, ask, doctor, free_port, free_ports};
 
 /// The first of two nodes, which waits for the other.
 struct Node {
     child: Child,
     list: String,
+    /// Where clients find it.
+    listen: String,
 }
 
 impl Drop for Node {
@@ -29,20 +31,27 @@ fn secret(path: &Path, words: &str) -> String {
 }
 
 impl Node {
-    fn start(scratch: &Scratch, secret: &str) -> Self {
-        let list = format!("127.0.0.1:{},127.0.0.1:{}", free_port(), free_port());
+    /// `flags` are for the node and for the doctor.
+    fn start(scratch: &Scratch, flags: &[&str]) -> Self {
+        let free = free_ports(3).expect("they are free");
+        let [listen, own, other] = [0, 1, 2].map(|it| format!("127.0.0.1:{}", free[it].port()));
+        let list = format!("{own},{other}");
         let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
-        command.args(["serve", "--dev", "--cores", "1", "--listen", "127.0.0.1:0"]);
+        command.args(["serve", "--dev", "--cores", "1", "--listen", &listen]);
         command.args(["--node-id", "1", "--peers", &list]);
-        command.args(["--peer-secret-file", secret, "--data-dir"]);
+        command.args(flags).arg("--data-dir");
         command.arg(scratch.path("node"));
         command.stdin(Stdio::null()).stdout(Stdio::null());
         command.stderr(Stdio::null());
         system::die_with_parent(&mut command);
         let child = command.spawn().expect("it can be started");
-        let node = Self { child, list };
+        let node = Self {
+            child,
+            list,
+            listen,
+        };
         wait_for("a node that answers", || {
-            let said = node.asked(scratch, &["--peer-secret-file", secret]);
+            let said = node.asked(scratch, flags);
             (said.state("peer") == "ok").then_some(())
         });
         node
@@ -59,7 +68,7 @@ fn a_node_with_another_secret_or_another_list_is_found_out_and_one_that_is_down_
     let scratch = Scratch::new("doctor-peers");
     let same = secret(&scratch.path("same"), "a secret\n");
     let other = secret(&scratch.path("other"), "another");
-    let node = Node::start(&scratch, &same);
+    let node = Node::start(&scratch, &["--peer-secret-file", &same]);
 
     let said = node.asked(&scratch, &["--peer-secret-file", &same]);
     assert!(said.finding("peer").1.contains("has the same secret"));
@@ -111,4 +120,30 @@ fn a_secret_that_others_can_read_and_a_name_that_nobody_knows_are_found() {
     let flags = ["--config", &config, "--peer-secret-file", &missing];
     let said = ask(doctor(&scratch.path("data"), &flags));
     said.problem("secret", &missing);
+}
+
+#[test]
+fn a_port_for_clients_in_the_list_is_not_taken_for_a_node_that_refuses() {
+    let scratch = Scratch::new("doctor-client-port");
+    let node = Node::start(&scratch, &[]);
+    let list = format!("{},127.0.0.1:{}", node.listen, free_port());
+
+    let said = ask(doctor(&scratch.path("data"), &["--peers", &list]));
+
+    said.problem("peer", "seems not to be a port for peers");
+}
+
+#[test]
+fn a_secret_that_only_one_side_has_is_not_called_another() {
+    let (one, other) = (Scratch::new("doctor-with"), Scratch::new("doctor-without"));
+    let file = secret(&one.path("secret"), "a secret");
+    let flags = ["--peer-secret-file", &file];
+    let (with, without) = (Node::start(&one, &flags), Node::start(&other, &[]));
+
+    let left_out = with.asked(&one, &[]);
+    let needless = without.asked(&other, &flags);
+
+    let fix = left_out.problem("peer", "none was given");
+    assert!(fix.contains("--peer-secret-file"), "{fix}");
+    needless.problem("peer", "it has no secret");
 }

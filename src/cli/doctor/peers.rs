@@ -16,16 +16,18 @@ use super::clocks;
 use super::finding::{Finding, State};
 use crate::admin::BrokerConfig;
 use crate::base::NodeId;
-use crate::cli::client::address_of;
+use crate::cli::client::{address_of, text};
 use crate::cli::listen::HostPort;
 use crate::cli::{Failure, config_file, paths, peers};
-use crate::shard::{Answer, Knock, Peer};
+use crate::shard::{Answer, Knock, OWN_SOFTWARE, Peer};
+use crate::wire::client;
+use crate::wire::messages::ApiVersionsRequest;
 
 const AREA: &str = "cluster";
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
-/// An answer is a greeting and a proof; what is longer is none.
-const ANSWER_BYTES_MAX: usize = 1_024;
+/// An answer is a greeting and a proof, or a broker's versions; what is longer is none.
+const ANSWER_BYTES_MAX: usize = 4_096;
 
 /// Flags of `doctor` about a cluster, as `serve` has them.
 #[derive(Args, Clone, Debug)]
@@ -161,8 +163,14 @@ enum Trouble {
     Unreachable(SocketAddr, Error),
     /// It has closed the connection without an answer.
     Refused(NodeId),
+    /// It has done the same, and answers a Kafka client.
+    ForClients,
     Foreign,
     OtherSecret,
+    /// It has a secret, and we were given none.
+    SecretNotGiven,
+    /// We were given a secret, and it has none.
+    NoSecret,
 }
 
 /// Greets a node. Without a secret it is only seen whether it answers.
@@ -174,7 +182,10 @@ fn ask(told: &Told, peer: &Peer, secrets: Option<&peers::Secrets>) -> Result<Sho
     let from = told.other_than(peer.node);
     let knock = Knock::new(from, peer.node, Uuid::new_v4().as_u128());
     let answer = exchange(&mut stream, &knock.frame()).map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => Trouble::Refused(from),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => match serves_clients(&addresses) {
+            true => Trouble::ForClients,
+            false => Trouble::Refused(from),
+        },
         _ => Trouble::Foreign,
     })?;
     let own = secrets.map(|secrets| &secrets.own[..]);
@@ -186,9 +197,28 @@ fn ask(told: &Told, peer: &Peer, secrets: Option<&peers::Secrets>) -> Result<Sho
     match (judged, own) {
         (Answer::Known, Some([])) | (Answer::Known | Answer::OtherSecret, None) => Ok(Shown::Node),
         (Answer::Known, Some(_)) => Ok(Shown::Secret),
-        (Answer::OtherSecret, Some(_)) => Err(Trouble::OtherSecret),
+        (Answer::OtherSecret, Some([])) => Err(Trouble::SecretNotGiven),
+        (Answer::OtherSecret, Some(_)) => Err(match knock.judge(&[], &answer) {
+            Answer::Known => Trouble::NoSecret,
+            Answer::OtherSecret | Answer::Foreign => Trouble::OtherSecret,
+        }),
         (Answer::Foreign, _) => Err(Trouble::Foreign),
     }
+}
+
+/// A port for clients hangs up on a greeting just as a node that refuses it does. Only the former
+/// answers ApiVersions.
+fn serves_clients(addresses: &[SocketAddr]) -> bool {
+    const ID: i32 = 1;
+    // A node that waits for the others answers only our own command.
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(text(OWN_SOFTWARE))
+        .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+    let request = client::encode(&request, 3, ID, "thalweg-cli");
+    let (Ok(request), Ok(mut stream)) = (request, connect(addresses)) else {
+        return false;
+    };
+    exchange(&mut stream, &request).is_ok_and(|answer| client::correlation_id(&answer) == Some(ID))
 }
 
 /// To the first address that takes it. The trouble is that of the first.
@@ -257,6 +287,21 @@ fn finding(peer: &Peer, asked: Result<Shown, Trouble>) -> Finding {
             State::Problem,
             ["thalweg serve --peers LIST --node-id N    # the same list on all".to_owned()],
         ),
+        Trouble::ForClients => {
+            let found = "this seems not to be a port for peers: it serves Kafka clients";
+            let fix = "thalweg doctor --peers LIST    # the nodes' --peers, not their --listen";
+            told(found.to_owned()).but(State::Problem, [fix.to_owned()])
+        }
+        Trouble::SecretNotGiven => {
+            let fix = "thalweg doctor --peers LIST --peer-secret-file FILE    # the nodes' file";
+            told("it has a secret, and none was given here".to_owned())
+                .but(State::Problem, [fix.to_owned()])
+        }
+        Trouble::NoSecret => {
+            let fix = "thalweg serve --peers LIST --peer-secret-file FILE    # on all, or on none";
+            told("it has no secret, and one was given here".to_owned())
+                .but(State::Problem, [fix.to_owned()])
+        }
         Trouble::Foreign => {
             told("something else than this node answers".to_owned()).but(State::Problem, [listens])
         }
