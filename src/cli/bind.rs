@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::listen::HostPort;
+use super::peers::PeerList;
 use super::settings::Settings;
 use crate::admin::{ListenAt, share_a_port};
 use crate::runtime::real::{BindError, Listeners, warn_of_absent};
@@ -70,6 +71,51 @@ pub fn bind(
         gateways: gateways(),
     };
     Ok((Listeners::join(bound), addresses))
+}
+
+/// Clients, other nodes and metrics each need a port of their own. The kernel lets one process bind
+/// a port twice, and refuses only `listen`, when it is no longer known which two have met.
+pub(super) fn check_uses(settings: &Settings, clients: &Addresses) -> Result<(), Failure> {
+    let clash = |port: u16, one: &str, other: &str| {
+        Err(Failure::unavailable(format!(
+            "port {port} is given twice, for {one} and for {other}; each needs its own: choose \
+             another for one of them"
+        )))
+    };
+    let for_clients = match clients.listeners.len() {
+        1 => "clients (--listen)",
+        _ => "clients (listeners)",
+    };
+    let (for_peers, for_metrics) = ("other nodes (--peers)", "metrics (--metrics)");
+    let taken = clients.listeners.iter().flat_map(|listener| {
+        let ports = (listener.port..=u16::MAX).take(usize::from(clients.ports));
+        ports.flat_map(|port| {
+            listener
+                .bound
+                .iter()
+                .map(move |ip| SocketAddr::new(*ip, port))
+        })
+    });
+    let taken: Vec<SocketAddr> = taken.collect();
+    let peers = settings.peers.as_ref().map(PeerList::own_address);
+    // At another address, too: a shard tells other nodes from clients by the port alone.
+    if let Some(own) = &peers
+        && taken.iter().any(|it| it.port() == own.port)
+    {
+        return clash(own.port, for_clients, for_peers);
+    }
+    // A name that does not resolve is told where it is bound.
+    let resolved = |at: &HostPort| at.resolve().unwrap_or_default();
+    let Some(metrics) = settings.metrics.iter().flat_map(resolved).next() else {
+        return Ok(());
+    };
+    let peers: Vec<SocketAddr> = peers.iter().flat_map(resolved).collect();
+    for (addresses, other) in [(taken, for_clients), (peers, for_peers)] {
+        if addresses.iter().any(|it| share_a_port(it, &metrics, 1)) {
+            return clash(metrics.port(), other, for_metrics);
+        }
+    }
+    Ok(())
 }
 
 pub fn patiently(bind: impl Fn() -> Result<Listeners, BindError>) -> Result<Listeners, BindError> {

@@ -1,6 +1,7 @@
 //! `--peers`: the nodes of a cluster, as each of them is told.
 
 pub mod bootstrap;
+pub(super) mod twice;
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -121,6 +122,7 @@ impl PeerList {
 
     fn read(list: &str, secret_file: Option<&str>, node: Option<NodeId>) -> Result<Self, String> {
         let peers = read(list)?;
+        twice::check(&peers)?;
         let own = own(&peers, node)?.clone();
         let secrets = secrets(secret_file, &peers)?;
         Ok(Self {
@@ -135,10 +137,15 @@ impl PeerList {
         self.own.node
     }
 
+    /// Where the others find this node.
+    pub(super) fn own_address(&self) -> HostPort {
+        let (host, port) = (self.own.host.clone(), self.own.port);
+        HostPort { host, port }
+    }
+
     /// Binds this node's own place in the list.
     pub fn bind(&self, cores: usize) -> Result<Peers, Failure> {
-        let (host, port) = (self.own.host.clone(), self.own.port);
-        let addresses = HostPort { host, port }.resolve_own("--peers")?;
+        let addresses = self.own_address().resolve_own("--peers")?;
         let listeners = bind::patiently(|| Listeners::bind(&addresses, cores));
         let listeners = listeners.map_err(|error| {
             let mut failure = bind::unavailable(&error, "--peers");

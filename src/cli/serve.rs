@@ -49,6 +49,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let cores = machine.cores.len();
     let shards = data_dir::shards_to_be(&settings.directories, settings.shards, cores)?;
     let (listeners, addresses) = bind::bind(&settings, cores, shards)?;
+    bind::check_uses(&settings, &addresses)?;
     let metrics = metrics::bind(&settings)?;
     let peers = settings.peers.as_ref();
     let peers = peers.map(|list| list.bind(cores)).transpose()?;

@@ -244,3 +244,41 @@ fn a_node_with_data_that_is_given_another_number_is_told_its_place_in_the_list()
     );
     check(command, UNAVAILABLE, &["this machine is node 1", place]);
 }
+
+#[test]
+fn an_address_that_the_list_of_nodes_has_in_two_spellings_is_refused() {
+    let scratch = Scratch::new("refuse-twice");
+    let data_dir = scratch.path("data");
+    let [address, third] = free();
+    let name = address.replace("127.0.0.1", "localhost");
+    let list = format!("{name},{address},{third}");
+
+    let command = serve(&data_dir, &["--node-id", "1", "--peers", &list]);
+
+    check(command, Some(2), &["is there twice", &name, &address]);
+    assert!(!data_dir.exists(), "nothing was touched");
+}
+
+#[test]
+fn a_port_that_is_given_for_two_uses_is_refused_with_both() {
+    let scratch = Scratch::new("refuse-uses");
+    let data_dir = scratch.path("data");
+    let [one, two, three, other] = free();
+    let beside = one.replace("127.0.0.1", "127.0.0.2");
+
+    for (peer, metrics, uses) in [
+        (&one, &three, ["--listen", "--peers"]),
+        (&beside, &three, ["--listen", "--peers"]),
+        (&two, &one, ["--listen", "--metrics"]),
+        (&two, &two, ["--peers", "--metrics"]),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+        command.args(["serve", "--dev", "--listen", &one, "--metrics", metrics]);
+        command.args(["--node-id", "1", "--peers", &format!("{peer},{other}")]);
+        command.arg("--data-dir").arg(&data_dir);
+        system::die_with_parent(&mut command);
+
+        check(command, UNAVAILABLE, &["is given twice", uses[0], uses[1]]);
+    }
+    assert!(!data_dir.exists(), "the ports come first");
+}

@@ -99,7 +99,8 @@ impl Told {
         let Some(list) = list else {
             return Ok(None);
         };
-        let list = peers::read(&list).map_err(|why| Failure::usage(format!("--peers: {why}")))?;
+        let list = peers::read(&list).and_then(|list| peers::twice::check(&list).map(|()| list));
+        let list = list.map_err(|why| Failure::usage(format!("--peers: {why}")))?;
         let file = flags.peer_secret_file.as_ref();
         let file = file.map(|path| path.display().to_string());
         Ok(Some(Self {
