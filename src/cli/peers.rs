@@ -1,7 +1,9 @@
 //! `--peers`: the nodes of a cluster, as each of them is told.
 
 pub mod bootstrap;
+pub(super) mod twice;
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 
 use uuid::Uuid;
@@ -120,6 +122,7 @@ impl PeerList {
 
     fn read(list: &str, secret_file: Option<&str>, node: Option<NodeId>) -> Result<Self, String> {
         let peers = read(list)?;
+        twice::check(&peers)?;
         let own = own(&peers, node)?.clone();
         let secrets = secrets(secret_file, &peers)?;
         Ok(Self {
@@ -134,16 +137,40 @@ impl PeerList {
         self.own.node
     }
 
+    /// Where the others find this node.
+    pub(super) fn own_address(&self) -> HostPort {
+        let (host, port) = (self.own.host.clone(), self.own.port);
+        HostPort { host, port }
+    }
+
     /// Binds this node's own place in the list.
     pub fn bind(&self, cores: usize) -> Result<Peers, Failure> {
-        let (host, port) = (self.own.host.clone(), self.own.port);
-        let addresses = HostPort { host, port }.resolve_own("--peers")?;
+        let addresses = self.own_address().resolve_own("--peers")?;
         let listeners = bind::patiently(|| Listeners::bind(&addresses, cores));
-        let listeners = listeners.map_err(|error| bind::unavailable(&error, "--peers"))?;
+        let listeners = listeners.map_err(|error| {
+            let mut failure = bind::unavailable(&error, "--peers");
+            // Without --node-id the data directory says which of the list this node is.
+            if error.error.kind() == ErrorKind::AddrNotAvailable {
+                failure.message += &format!(
+                    "; by --node-id or by its data this machine is node {}: {}",
+                    self.own.node.0,
+                    how_to_be(self.own.node)
+                );
+            }
+            failure
+        })?;
         Ok(Peers {
             list: self.clone(),
             listeners,
         })
+    }
+}
+
+/// What to do with `--peers`, so that a machine has this number. Places count from 1.
+pub(super) fn how_to_be(node: NodeId) -> String {
+    match node.0 {
+        0 => "write it as 0@HOST:PORT in --peers".to_owned(),
+        node => format!("put it at place {node} of --peers (or write it as {node}@HOST:PORT)"),
     }
 }
 
