@@ -2,6 +2,7 @@
 //! replicas, and which node may stop now.
 
 mod lacking;
+mod remedies;
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::base::NodeId;
 use crate::cluster::MINIMUM;
 use crate::cluster::growth::STEADY;
 use crate::shard::{AWAITED_TAG, Awaited};
-use crate::wire::codes::{DISK_IN_TROUBLE, WITHOUT_VOTE};
+use crate::wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
 use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
 use crate::wire::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -155,6 +156,10 @@ struct Node {
     has_disk_trouble: bool,
     /// It follows the metadata, and does not vote on them yet.
     is_without_vote: bool,
+    /// It runs on a new data directory, and waits to be taken in.
+    is_empty: bool,
+    /// It has fewer, and so lacks replicas for good.
+    shards_needed: Option<i16>,
     /// In milliseconds since 1970, if it is missing and that is known.
     missing_since: Option<i64>,
     leads: usize,
@@ -172,6 +177,8 @@ impl Node {
             "is_there": self.is_there,
             "has_disk_trouble": self.has_disk_trouble,
             "has_vote": !self.is_without_vote,
+            "is_empty": self.is_empty,
+            "shards_needed": self.shards_needed,
             "missing_since_ms": self.missing_since,
             "leads": self.leads,
             "replicas": self.replicas,
@@ -183,6 +190,7 @@ impl Node {
     fn state(&self) -> String {
         let since = self.missing_since.map(Timestamp::from_millisecond);
         match (self.is_there, since) {
+            _ if self.is_empty => "back with an empty disk".to_owned(),
             (true, _) if self.has_disk_trouble => "there, its disk takes nothing".to_owned(),
             (true, _) if self.is_without_vote => "there, without a vote".to_owned(),
             (true, _) => "there".to_owned(),
@@ -220,12 +228,15 @@ impl Status {
         let mut status = Self::default();
         for broker in brokers {
             let tags = &broker.unknown_tagged_fields;
+            let needed = tags.get(&SHARDS_NEEDED).and_then(|it| it.first_chunk());
             let node = Node {
                 id: broker.broker_id.0,
                 address: format!("{}:{}", broker.host, broker.port),
                 is_there: !broker.is_fenced,
                 has_disk_trouble: tags.contains_key(&DISK_IN_TROUBLE),
                 is_without_vote: tags.contains_key(&WITHOUT_VOTE),
+                is_empty: tags.contains_key(&EMPTY),
+                shards_needed: needed.copied().map(i16::from_be_bytes),
                 ..Node::default()
             };
             status.nodes.insert(node.id, node);
@@ -384,6 +395,7 @@ impl std::fmt::Display for Status {
         if self.nodes.len() > 1 {
             write!(f, "{}", self.named)?;
         }
+        self.write_remedies(f)?;
         let may_stop: Vec<String> = self.may_stop().iter().map(i32::to_string).collect();
         match may_stop.is_empty() {
             true => write!(f, "No node can stop without a loss of service."),

@@ -28,6 +28,19 @@ pub struct Follower {
 }
 
 impl Metadata {
+    /// How many shards this node needs, if it has fewer. A replica is on the shard of its leader's
+    /// number: so it lacks its own on the others, and can get none of the founder's there.
+    pub fn shards_needed(&self, node: NodeId) -> Option<usize> {
+        let own = self.nodes().find(|(id, _)| *id == node)?.1.len();
+        let sets = self.sets().filter(|set| set.nodes.contains(&node));
+        let of_sets = sets.filter(|set| self.set_load(set.id) > 0);
+        let runs = self.topics().flat_map(|topic| topic.runs.iter());
+        let lone = runs.filter(|run| run.sets.is_empty());
+        let all = lone.flat_map(|run| run.shards.iter().copied());
+        let last = all.chain(of_sets.map(|set| set.shard)).max()?;
+        Some(usize::from(last.0) + 1).filter(|needed| *needed > own)
+    }
+
     /// True if one node has records that no other has. Those of groups and transactions do not
     /// count: they get their replicas by themselves.
     pub fn has_lone_data(&self) -> bool {

@@ -8,6 +8,7 @@ use super::replicator::{Replicator, Role, Seat};
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
 use crate::journal::{Entry, ReadDone, ReadRequest, ReadToken, StreamId};
+use crate::log::Offset;
 
 /// Bytes that a follower may owe an answer for: more is sent once it has confirmed some. Tests have
 /// few records, and are to come to each of these limits.
@@ -112,19 +113,7 @@ impl Replicator {
             };
             self.next_read += 1;
             let token = ReadToken(self.next_read);
-            let until = seat
-                .journal
-                .range(stream)
-                .map_or(from.into(), |(_, end)| end);
-            let request = ReadRequest {
-                token,
-                stream,
-                from: from.into(),
-                until,
-                bytes_max: FILL_BYTES,
-                first_whole: true,
-                entries_max: FILL_ENTRIES_MAX,
-            };
+            let request = fill_request(token, stream, from, seat);
             match seat.journal.read(request) {
                 Some(done) => {
                     seat.partitions
@@ -195,6 +184,20 @@ impl Replicator {
             }
             self.fill_all(node, seat, now);
         }
+    }
+}
+
+/// The next piece of what a follower lacks of a partition.
+fn fill_request(token: ReadToken, stream: StreamId, from: Offset, seat: &Seat<'_>) -> ReadRequest {
+    let range = seat.journal.range(stream);
+    ReadRequest {
+        token,
+        stream,
+        from: from.into(),
+        until: range.map_or(from.into(), |(_, end)| end),
+        bytes_max: FILL_BYTES,
+        first_whole: true,
+        entries_max: FILL_ENTRIES_MAX,
     }
 }
 

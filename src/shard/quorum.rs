@@ -24,6 +24,7 @@ use super::machine::Shard;
 use super::message::Message;
 use super::metadata::controller::Controller;
 use super::metadata::quorum_seen::QuorumSeen;
+use super::peers::Peers;
 
 /// A node whose link is gone is given up after this, a silent one after the other.
 const LOST_MAX: Span = Span::millis(300);
@@ -115,6 +116,7 @@ impl Shard {
         if let Some(missed) = missed {
             seen = seen.cut_off_from(missed);
         }
+        seen.empty = peers.map(Peers::empty).unwrap_or_default();
         let is_current = peers.is_none_or(|peers| peers.is_current(&seen.voters, now));
         seen.is_unsure = !is_current && !is_planted("an unsure leader judges");
         if seen == self.metadata.quorum {

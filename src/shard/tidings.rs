@@ -30,7 +30,10 @@ impl Shard {
             return;
         }
         let what = match (missing.is_empty(), is_new) {
-            (true, _) => "all nodes are there, and take this one in",
+            (true, _) => {
+                "all nodes are there, and take this one in; if most of them have lost their data \
+                 they can not: 'thalweg cluster status' on one that has it says what to do"
+            }
             (false, true) => "a first start needs all nodes",
             (false, false) => "most nodes are needed",
         };

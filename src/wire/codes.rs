@@ -10,6 +10,12 @@ pub const DISK_IN_TROUBLE: i32 = 10_000;
 /// The same for a node that has no vote on the metadata.
 pub const WITHOUT_VOTE: i32 = 10_002;
 
+/// The same for a node that runs, and has no metadata: its data directory is new.
+pub const EMPTY: i32 = 10_003;
+
+/// The same for a node that has too few shards for its replicas: how many it needs, as an i16.
+pub const SHARDS_NEEDED: i32 = 10_004;
+
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// One of Kafka's error codes, as replies carry them.

@@ -14,6 +14,8 @@ pub struct QuorumSeen {
     pub learners: Vec<NodeId>,
     /// The nodes without which this one is cut off, if it is.
     pub missed: Vec<NodeId>,
+    /// They run, and have no metadata: they wait to be taken in.
+    pub empty: Vec<NodeId>,
     /// It hears what is decided, and its disk has no room for that.
     pub is_held_up: bool,
     /// It goes on, but may not have heard of other leaders yet: see `Peers::is_current`.
@@ -30,6 +32,7 @@ impl QuorumSeen {
             voters: voters.voters.clone(),
             learners: voters.learners.iter().chain(joining).copied().collect(),
             missed: Vec::new(),
+            empty: Vec::new(),
             is_held_up: quorum.is_held_up() && !is_planted("old metadata is believed"),
             is_unsure: false,
         }

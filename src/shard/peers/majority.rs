@@ -15,6 +15,11 @@ use crate::base::{NodeId, Span, Ticks};
 const SESSION: Span = Span::millis(1_500);
 
 impl Contact {
+    /// It answers, and can decide nothing.
+    fn is_empty(&self) -> bool {
+        self.link.is_some() && !self.has_quorum
+    }
+
     /// When it surely lived. Of older versions only what they say by themselves tells.
     fn lived_at(&self) -> Ticks {
         match self.lived {
@@ -25,6 +30,12 @@ impl Contact {
 }
 
 impl Peers {
+    /// The nodes that run without the cluster's metadata.
+    pub fn empty(&self) -> Vec<NodeId> {
+        let empty = self.contacts().filter(|(_, it)| it.is_empty());
+        empty.map(|(node, _)| node).collect()
+    }
+
     /// False if others may have decided what is not known here: most voters have not answered on a
     /// link within a session, or a node has newer metadata. Unlike `lost_quorum` it allows nothing
     /// for a process that has just woken up, nor for one that is catching up.
@@ -37,8 +48,9 @@ impl Peers {
         is_majority && linked().all(|(_, it)| it.version <= self.version)
     }
 
-    /// The voters that have answered nothing for a session, if this node is cut off from the quorum
-    /// without them. `leader` is the quorum's, as far as is known here.
+    /// The voters that have answered nothing for a session or are back with an empty disk, if this
+    /// node is cut off from the quorum without them.
+    /// `leader` is the quorum's, as far as is known here.
     pub fn lost_quorum(
         &self,
         voters: &[NodeId],
@@ -48,7 +60,8 @@ impl Peers {
         let is_silent = |node: &NodeId| {
             let contact = self.contacts.get(node);
             let lived = contact.map_or(Ticks(0), Contact::lived_at);
-            *node != self.own && now.since(lived.max(self.woke)) >= SESSION
+            let is_empty = contact.is_some_and(Contact::is_empty);
+            *node != self.own && (is_empty || now.since(lived.max(self.woke)) >= SESSION)
         };
         let silent: Vec<NodeId> = voters.iter().copied().filter(is_silent).collect();
         let knows_more = |(node, it): (NodeId, &Contact)| {

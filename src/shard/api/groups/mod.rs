@@ -169,6 +169,8 @@ impl Shard {
     pub(in crate::shard::api) fn homes_of(&self, topic: &str) -> Vec<(ShardId, u32)> {
         let topic = self.metadata.known().and_then(|known| known.topic(topic));
         let places = topic.into_iter().flat_map(|topic| topic.partitions());
+        // Another node may have more shards.
+        let places = places.filter(|place| self.config.shards.contains(&place.shard));
         let places = places.filter(|place| !self.metadata.is_leaderless(place.shard));
         let homes: BTreeMap<ShardId, u32> =
             places.map(|place| (place.shard, place.partition)).collect();

@@ -1,6 +1,8 @@
 //! DescribeCluster 0-2: lists the node, never its shards, because tools choose replication factors
 //! by the number of brokers here. Who asks this sees the node in Metadata too (`connection::view`).
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::base::NodeId;
@@ -8,7 +10,7 @@ use crate::shard::api::fields::OF_THE_CLUSTER;
 use crate::shard::config::awaited::{AWAITED_TAG, Awaited};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
-use crate::wire::codes::{DISK_IN_TROUBLE, WITHOUT_VOTE};
+use crate::wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
 use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::{ErrorCode, StrBytes, reply};
@@ -48,20 +50,12 @@ impl Shard {
                 let missed = &self.metadata.quorum.missed;
                 let brokers = (0..).zip(brokers).map(|(place, (id, endpoint))| {
                     let is_missed = NodeId::named_by(id).is_some_and(|it| missed.contains(&it));
-                    let mut broker = DescribeClusterBroker::default()
+                    DescribeClusterBroker::default()
                         .with_is_fenced(place >= there || is_missed)
                         .with_broker_id(id.into())
                         .with_host(endpoint.host)
-                        .with_port(i32::from(endpoint.port));
-                    let tags = &mut broker.unknown_tagged_fields;
-                    if self.is_disk_in_trouble(id) {
-                        tags.insert(DISK_IN_TROUBLE, Bytes::new());
-                    }
-                    let node = NodeId::named_by(id);
-                    if node.is_some_and(|node| self.metadata.quorum.learners.contains(&node)) {
-                        tags.insert(WITHOUT_VOTE, Bytes::new());
-                    }
-                    broker
+                        .with_port(i32::from(endpoint.port))
+                        .with_unknown_tagged_fields(self.tags_of(id))
                 });
                 response.brokers = brokers.collect();
             }
@@ -78,9 +72,22 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    fn is_disk_in_trouble(&self, broker: i32) -> bool {
-        let node = NodeId::named_by(broker);
-        let known = node.and_then(|node| self.metadata.known()?.member(node));
-        known.is_some_and(|known| !known.troubled.is_empty())
+    /// What `thalweg cluster status` says of a node besides.
+    fn tags_of(&self, broker: i32) -> BTreeMap<i32, Bytes> {
+        let (Some(node), Some(known)) = (NodeId::named_by(broker), self.metadata.known()) else {
+            return BTreeMap::new();
+        };
+        let quorum = &self.metadata.quorum;
+        let is_troubled = known.member(node).is_some_and(|it| !it.troubled.is_empty());
+        let marks = [
+            (DISK_IN_TROUBLE, is_troubled),
+            (WITHOUT_VOTE, quorum.learners.contains(&node)),
+            (EMPTY, quorum.empty.contains(&node)),
+        ];
+        let marks = marks.into_iter().filter(|(_, is_so)| *is_so);
+        let needed = self.nodes.as_ref().and_then(|_| known.shards_needed(node));
+        let needed = needed.map(|count| Bytes::copy_from_slice(&(count as i16).to_be_bytes()));
+        let marks = marks.map(|(tag, _)| (tag, Bytes::new()));
+        marks.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()
     }
 }

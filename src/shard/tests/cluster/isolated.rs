@@ -6,6 +6,7 @@ use crate::shard::tests::epochs::{asking_end, end_in};
 use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, text, values_in};
 use crate::wire::ErrorCode;
 use crate::wire::batch::BatchBuilder;
+use crate::wire::codes::EMPTY;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::{
@@ -264,4 +265,28 @@ fn an_idempotent_producer_that_was_refused_goes_on_without_a_gap() {
     let stream = cluster.place("t", 0).stream;
     let kept = cluster.values_on_disk(leader, stream);
     assert_eq!(kept, [&b"first"[..], &[0], &[1], &[2]]);
+}
+
+/// They answer, and can decide nothing.
+#[test]
+fn a_node_whose_others_are_back_with_empty_disks_has_lost_the_majority_and_says_why() {
+    let (mut cluster, leader) = start(451);
+    for other in (0..NODES).filter(|other| *other != leader) {
+        cluster.kill(other);
+        cluster.wipe(other);
+    }
+    let others = (0..NODES).filter(|other| *other != leader);
+    others.for_each(|other| cluster.boot(other));
+    cluster.pass(Span::seconds(3));
+
+    let refused = cluster.ask(leader, &produce("t", b"second"), 9);
+    assert_eq!(code_of(&refused), ErrorCode::NotLeaderOrFollower);
+    let request = DescribeClusterRequest::default().with_endpoint_type(1);
+    let told = cluster.ask(leader, &request.with_include_fenced_brokers(true), 2);
+    assert_eq!(told.brokers.len(), NODES);
+    for broker in told.brokers {
+        let is_other = broker.broker_id.0 != broker_of(leader);
+        let is_empty = broker.unknown_tagged_fields.contains_key(&EMPTY);
+        assert_eq!([broker.is_fenced, is_empty], [is_other; 2], "{broker:?}");
+    }
 }

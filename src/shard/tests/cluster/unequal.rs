@@ -10,6 +10,8 @@ use super::{Cluster, NODES};
 use crate::base::random::Random;
 use crate::base::{ShardId, Span};
 use crate::shard::tests::creation;
+use crate::wire::codes::SHARDS_NEEDED;
+use crate::wire::messages::{DescribeClusterRequest, ListGroupsRequest};
 
 const PARTITIONS: i32 = 6;
 
@@ -58,6 +60,28 @@ fn nodes_of_unequal_size_replicate_on_the_shards_that_all_have_and_take_over_fro
         shards.insert(place.shard);
     }
     assert_eq!(shards, [ShardId(0), ShardId(1)].into());
+}
+
+/// A single node with two shards is joined by two with one.
+#[test]
+fn a_node_with_too_few_shards_answers_for_its_groups_and_is_named() {
+    let mut cluster = Cluster::down_with(424, [2, 1, 1]);
+    cluster.boot_as(0, false);
+    cluster.pass(Span::seconds(1));
+    cluster.create_topic(0, TOPIC, PARTITIONS);
+    Committer::new(TOPIC, "a-group", Random::with_seed(424)).commit_up_to(&mut cluster, 1);
+    cluster.kill(0);
+
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.pass(Span::seconds(3));
+
+    let listed = cluster.ask(2, &ListGroupsRequest::default(), 4);
+    assert_eq!((listed.error_code, listed.groups.len()), (0, 0));
+    let request = DescribeClusterRequest::default().with_endpoint_type(1);
+    let brokers = cluster.ask(0, &request, 1).brokers.into_iter();
+    let needed = brokers.map(|it| it.unknown_tagged_fields.get(&SHARDS_NEEDED).cloned());
+    let needed: Vec<_> = needed.map(|it| it.map(Vec::from)).collect();
+    assert_eq!(needed, [None, Some(vec![0, 2]), Some(vec![0, 2])]);
 }
 
 /// Which shard takes a connection is chance, so one that meets another dials again.

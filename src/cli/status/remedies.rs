@@ -1,0 +1,78 @@
+//! What does not mend by itself, and what the operator can do about it.
+
+use super::Status;
+
+impl Status {
+    pub(super) fn write_remedies(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for node in self.nodes.values() {
+            if let Some(count) = node.shards_needed {
+                writeln!(
+                    f,
+                    "Node {} has fewer than the {count} shards that partitions are on, and gets no \
+                     replicas of those: start it with --cores {count}, and without --shards.",
+                    node.id
+                )?;
+            }
+        }
+        let is_empty = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_empty);
+        let empty = self.voters.iter().filter(is_empty).count();
+        if self.has_lost_majority() && empty * 2 >= self.voters.len() {
+            writeln!(
+                f,
+                "Most nodes have lost their data, and are not taken in by themselves. Give them \
+                 their disks back; or stop node {}, and run 'thalweg cluster recover' on its data \
+                 directory.",
+                self.told_by
+            )?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Node;
+    use super::*;
+
+    /// As node 1 sees it, which hears no leader of the metadata. 3 is down unless it is empty.
+    fn told(empty: &[i32], shards_needed: Option<i16>) -> String {
+        let node = |id: i32| Node {
+            id,
+            is_there: id == 1,
+            is_empty: empty.contains(&id),
+            shards_needed: shards_needed.filter(|_| id == 2),
+            ..Node::default()
+        };
+        let status = Status {
+            nodes: (1..=3).map(|id| (id, node(id))).collect(),
+            voters: vec![1, 2, 3],
+            is_headless: true,
+            told_by: 1,
+            ..Status::default()
+        };
+        status.to_string()
+    }
+
+    #[test]
+    fn a_recovery_is_advised_only_if_the_nodes_with_data_are_no_majority() {
+        let (one, two) = (told(&[2], None), told(&[2, 3], None));
+
+        assert!(one.contains("back with an empty disk"), "{one}");
+        assert!(!one.contains("recover"), "{one}");
+        assert!(
+            two.contains("stop node 1, and run 'thalweg cluster recover'"),
+            "{two}"
+        );
+    }
+
+    #[test]
+    fn a_node_with_too_few_shards_is_told_how_to_get_more() {
+        let told = told(&[], Some(4));
+
+        assert!(
+            told.contains("Node 2 has fewer than the 4 shards"),
+            "{told}"
+        );
+        assert!(told.contains("--cores 4"), "{told}");
+    }
+}
