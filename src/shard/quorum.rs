@@ -118,7 +118,9 @@ impl Shard {
         }
         seen.empty = peers.map(Peers::empty).unwrap_or_default();
         let is_current = peers.is_none_or(|peers| peers.is_current(&seen.voters, now));
-        seen.is_unsure = !is_current && !is_planted("an unsure leader judges");
+        // This would hide the second bug, if a test plants it.
+        let bugs = ["an unsure leader judges", "old producer state judges"];
+        seen.is_unsure = !is_current && !bugs.into_iter().any(is_planted);
         if seen == self.metadata.quorum {
             return;
         }

@@ -4,9 +4,10 @@
 //! `scripted` has one story per test, `disks` those of nodes whose disks are in trouble, `losses`
 //! those of disks that have lost something, `identity` is about which process is a node, `placing`
 //! about where replicas go, `minimum` about how many must have a record, `isolated` about nodes
-//! that are cut off from the others, `growth` about a single node that becomes one of several;
-//! `planted` has those that must end badly with a bug in the product; `chance` draws many stories
-//! from seeds; `replicas` looks at what nodes have, and compares it. Begin at `Cluster`.
+//! that are cut off from the others, `unsure` about leaders that may have been replaced, `growth`
+//! about a single node that becomes one of several; `planted` has those that must end badly with a
+//! bug in the product; `chance` draws many stories from seeds; `replicas` looks at what nodes have,
+//! and compares it. Begin at `Cluster`.
 
 mod chance;
 mod clients;
