@@ -39,6 +39,8 @@ pub struct Journal {
     lost_indexes: i64,
     /// An entry was refused for want of space, and there was no other segment since.
     lacks_room: bool,
+    /// The newest write group of this process that has a cut.
+    last_cut: Sequence,
 }
 
 impl Journal {
@@ -78,6 +80,7 @@ impl Journal {
             damage: found.damage,
             lost_indexes: found.lost_indexes,
             lacks_room: false,
+            last_cut: Sequence(0),
         })
     }
 
@@ -225,7 +228,13 @@ impl Journal {
         let placed = self.writer.put_cut(stream, end)?;
         self.reads.cut(stream, end);
         self.cleaner.cut();
+        self.last_cut = placed.group;
         Ok(placed)
+    }
+
+    /// False if all entries of this write group are still in their streams, as far as cuts go.
+    pub fn may_be_cut(&self, group: Sequence) -> bool {
+        group <= self.last_cut
     }
 
     /// Gives up `stream`; durable with the write group that is returned.

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use super::error::LogError;
 use super::offset::{AckToken, LeaderEpoch, Offset};
+use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
 use super::pending::Pending;
-use crate::base::Now;
+use crate::base::{Now, is_planted};
 use crate::journal::{Entry, EntryHead, Journal, JournalError, Sequence, StreamId};
 
 /// The number of a replica set.
@@ -253,7 +254,14 @@ impl Partitions {
             length: (entry.head.len() + entry.body.len()) as u32,
         };
         if Offset::from(head.end()) <= partition.end {
-            return Ok(Followed::Known);
+            // Other records in its place: the next comparison cuts them.
+            let is_other = !head.is_hole() && partition.has_other(&head);
+            // This would hide the second bug, if a test plants it.
+            let bugs = ["an offset names its record", "NothingCut"];
+            return Ok(match is_other && !bugs.into_iter().any(is_planted) {
+                true => Followed::Gap,
+                false => Followed::Known,
+            });
         }
         if first < partition.log_start && partition.log_start == partition.end {
             // The leader's log begins within this batch, and so does this one once `follow_start`
@@ -276,6 +284,12 @@ impl Partitions {
             self.pending.push_to_set(set, pending);
         }
         Ok(Followed::Taken)
+    }
+
+    /// True if this entry was once written here, and is gone by a cut.
+    pub fn has_cut(&self, head: &EntryHead) -> bool {
+        let partition = self.find(head.stream);
+        partition.is_some_and(|it| Offset::from(head.end()) > it.end || it.has_other(head))
     }
 
     /// True if consumers may have read records from `end` on.
@@ -332,6 +346,14 @@ impl Partitions {
             self.begin_at(place, start);
         }
         Ok(())
+    }
+}
+
+impl Partition {
+    /// True if the record where this entry begins is of another epoch.
+    fn has_other(&self, head: &EntryHead) -> bool {
+        let own = self.epochs.at(Offset::from(head.first));
+        own.is_some_and(|own| own.0 != head.term.0)
     }
 }
 

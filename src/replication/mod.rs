@@ -61,6 +61,8 @@ pub enum Plant {
     OneReadIsAll,
     /// A follower gets what it lacks in the order in which the sets were made.
     FilledByNumber,
+    /// A leader sends the entries of a write group that it has cut since.
+    CutSent,
     /// A follower passes over partitions that its metadata does not have yet.
     UnknownPassedOver,
     /// A leader goes on without a replica before the quorum has agreed.

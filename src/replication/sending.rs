@@ -20,6 +20,7 @@ const FILL_ENTRIES_MAX: usize = if cfg!(test) { 3 } else { 4_096 };
 impl Replicator {
     /// Sends what was sealed since the last time.
     pub(super) fn push(&mut self, node: NodeId, seat: &mut Seat<'_>, now: Now) {
+        let sends_cut = planted!(self, CutSent);
         let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) else {
             return;
         };
@@ -58,7 +59,11 @@ impl Replicator {
             entries.starts = trims
                 .map(|(stream, first)| (stream, first.into()))
                 .collect();
-            for entry in group.entries().filter(|entry| is_sent(entry.head.stream)) {
+            // On a slow disk a group waits while this node follows, cuts, and leads again.
+            let may_be_cut = seat.journal.may_be_cut(entries.group) && !sends_cut;
+            let is_cut = |head| may_be_cut && seat.partitions.has_cut(&head);
+            let all = group.entries();
+            for entry in all.filter(|it| is_sent(it.head.stream) && !is_cut(it.head)) {
                 entries.rows.extend_from_slice(&entry.row());
                 let place = entry.place();
                 if place.start != piece.end {

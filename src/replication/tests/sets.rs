@@ -114,6 +114,16 @@ impl Cluster {
         widened.expect("they were fewer");
     }
 
+    /// Another replica in sync leads, as after a planned stop, and all have compared.
+    fn hand_over(&mut self, set: SetId, place: usize) {
+        let mut set = ReplicaSet::clone(self.latest().set(set).expect("it is there"));
+        set.leader = Some(NODES[place]);
+        set.epoch.0 += 100;
+        set.version += 1;
+        self.change(set);
+        self.passes(100);
+    }
+
     /// The quorum decides this, however wrong it is.
     fn change(&mut self, set: ReplicaSet) {
         let mut next = self.latest().clone();
@@ -286,4 +296,49 @@ fn a_topic_made_anew_has_nothing_of_the_one_that_was_deleted() {
         cluster.write(leader, stream, 3);
     }
     play(story, &[Plant::StreamUsedAgain]);
+}
+
+/// The leader's disk stands still with a batch that is not sealed, while another node leads and it
+/// cuts that batch, and until it leads again.
+fn lead_again_on_a_slow_disk(cluster: &mut Cluster, cast: &Cast) {
+    let (leader, stream) = (cast.leader, cast.stream);
+    let (_, set) = cluster.led_by(leader, "first");
+    cluster.write(leader, stream, 2);
+    cluster.nodes[leader].is_stuck = true;
+    assert!(cluster.append(leader, stream), "it leads");
+    cluster.hand_over(set, cast.one);
+    cluster.hand_over(set, leader);
+}
+
+#[test]
+fn a_leader_sends_nothing_that_it_has_cut() {
+    fn story(cluster: &mut Cluster, cast: &Cast) {
+        lead_again_on_a_slow_disk(cluster, cast);
+        cluster.nodes[cast.leader].is_stuck = false;
+        cluster.passes(100);
+
+        let [own, other] = [cast.leader, cast.one].map(|it| cluster.contents(it, cast.stream));
+        assert_eq!(own, other);
+    }
+    play(story, &[Plant::CutSent]);
+}
+
+/// As from a leader of an older version, which sends what it has cut.
+#[test]
+fn a_follower_does_not_take_other_records_at_an_offset_for_a_repetition() {
+    let story = || {
+        let mut cluster = Cluster::new(1, Some(Plant::CutSent));
+        cluster.until("the cluster is whole", Cluster::is_whole);
+        let cast = cluster.cast(cluster.streams()[0]);
+        lead_again_on_a_slow_disk(&mut cluster, &cast);
+        for record in 0..6 {
+            let written = cluster.append_batch(cast.leader, cast.stream, record, &batch(&[record]));
+            assert!(written, "it leads");
+        }
+        cluster.end();
+    };
+    story();
+
+    let _planted = crate::base::plant::plant("an offset names its record");
+    assert!(std::panic::catch_unwind(story).is_err());
 }
