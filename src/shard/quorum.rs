@@ -117,7 +117,8 @@ impl Shard {
             seen = seen.cut_off_from(missed);
         }
         seen.empty = peers.map(Peers::empty).unwrap_or_default();
-        let is_current = peers.is_none_or(|peers| peers.is_current(&seen.voters, now));
+        let nodes = self.nodes.as_mut();
+        let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&seen.voters, now));
         // This would hide the second bug, if a test plants it.
         let bugs = ["an unsure leader judges", "old producer state judges"];
         seen.is_unsure = !is_current && !bugs.into_iter().any(is_planted);

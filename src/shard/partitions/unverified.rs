@@ -164,7 +164,8 @@ impl Owner {
         let expected = self.unverified.first_sequence(part)?;
         let found = part.batch.header.base_sequence;
         let passes = found > expected && !self.partitions.is_fenced(part.stream, id, epoch);
-        passes.then_some(LogError::OutOfOrderSequence { expected, found })
+        let error = LogError::OutOfOrderSequence { expected, found };
+        passes.then(|| self.unless_unsure(error, part.stream))
     }
 
     /// Why a batch is not even looked at. `hindrance`: the partition can take none now.

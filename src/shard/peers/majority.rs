@@ -36,16 +36,21 @@ impl Peers {
         empty.map(|(node, _)| node).collect()
     }
 
-    /// False if others may have decided what is not known here: most voters have not answered on a
-    /// link within a session, or a node has newer metadata. Unlike `lost_quorum` it allows nothing
-    /// for a process that has just woken up, nor for one that is catching up.
-    pub fn is_current(&self, voters: &[NodeId], now: Ticks) -> bool {
+    /// Once a tick. False if others may have decided what is not known here: most voters have not
+    /// answered on a link within a session, or a node has newer metadata. Unlike `lost_quorum` it
+    /// allows nothing for a process that has just woken up, nor for one that is catching up.
+    pub fn is_current(&mut self, voters: &[NodeId], now: Ticks) -> bool {
         let linked = || self.contacts().filter(|(_, it)| it.link.is_some());
         let is_fresh = |lived| lived > self.woke && now.since(lived) < SESSION;
-        let answer = linked().filter(|(_, it)| is_fresh(it.lived_at()));
+        // A node that is still starting names no version, and may know of a newer one.
+        let answer = linked().filter(|(_, it)| is_fresh(it.lived) && it.version > 0);
         let answer = answer.map(|(node, _)| node).chain([self.own]);
         let is_majority = answer.filter(|node| voters.contains(node)).count() * 2 > voters.len();
-        is_majority && linked().all(|(_, it)| it.version <= self.version)
+        let newest = linked().map(|(_, it)| it.version).max().unwrap_or(0);
+        // Each change comes to some node first: one that was current has a tick to follow.
+        let is_current = is_majority && self.version >= self.due_version.unwrap_or(newest);
+        self.due_version = is_current.then_some(newest);
+        is_current
     }
 
     /// The voters that have answered nothing for a session or are back with an empty disk, if this

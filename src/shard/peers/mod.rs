@@ -103,6 +103,8 @@ pub struct Peers {
     pub has_quorum: bool,
     /// Of the metadata that this shard has.
     version: u64,
+    /// The newest that another node had named at the last tick; None: this one was not current.
+    due_version: Option<u64>,
     links: IdMap<ConnectionId, Link>,
     contacts: BTreeMap<NodeId, Contact>,
     dials: BTreeMap<DialTicket, NodeId>,
@@ -136,6 +138,7 @@ impl Peers {
             cluster: String::new(),
             has_quorum: false,
             version: 0,
+            due_version: None,
             links: IdMap::default(),
             dials: BTreeMap::new(),
             next_ticket: 0,

@@ -284,6 +284,18 @@ fn numbers(values: &[Vec<u8>]) -> impl Iterator<Item = i32> {
     texts.map(|text| text.parse().expect("a number"))
 }
 
+/// No partition has an open transaction.
+pub fn are_ended(cluster: &mut Cluster) -> bool {
+    (0..PARTITIONS).all(|partition| {
+        let Some(leader) = cluster.leader(0, TOPIC, partition as u32) else {
+            return false;
+        };
+        let request = fetch_of(&[(TOPIC, partition, 0)], 0, 0).with_isolation_level(1);
+        let part = &cluster.ask(leader, &request, 11).responses[0].partitions[0];
+        part.error_code == 0 && part.last_stable_offset == part.high_watermark
+    })
+}
+
 fn read_committed(cluster: &mut Cluster, partition: i32) -> Vec<i32> {
     let leader = cluster.leader(0, TOPIC, partition as u32);
     let leader = leader.expect("the cluster is whole");
