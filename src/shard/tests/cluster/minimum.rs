@@ -203,6 +203,8 @@ fn a_new_producer_whose_first_batch_was_refused_leaves_no_gap() {
 
     let refused = [0, 1].map(|number| world.send(&numbered(number)));
     world.heal();
+    // A leader gives this error only once others have answered it; it asks every 200 ms.
+    world.cluster.pass(Span::millis(400));
     let answers = [1, 0, 1, 2].map(|number| world.send(&numbered(number)));
 
     assert_eq!(refused, [ErrorCode::NotEnoughReplicas; 2]);
