@@ -344,6 +344,8 @@ impl Run {
     /// What consumers of committed records saw stays committed, and nothing is torn.
     fn check_transactions(&mut self) {
         self.until("no transaction is open", |run| run.transactor.is_between());
+        // Nodes that are back get their partitions again, and a new leader shows nothing at first.
+        self.cluster.pass(Span::seconds(1));
         // A producer hears of the end before the markers are written.
         (self.cluster).until("the last markers are written", transactions::are_ended);
         let committed = self.transactor.check(&mut self.cluster);
