@@ -28,8 +28,8 @@ pub struct Follower {
 }
 
 impl Metadata {
-    /// How many shards this node needs, if it has fewer. A replica is on the shard of its leader's
-    /// number: so it lacks its own on the others, and can get none of the founder's there.
+    /// How many shards this node needs, if it has fewer. A partition on shard n can have replicas
+    /// only on nodes that have a shard n. Its replica sets count, and unreplicated partitions.
     pub fn shards_needed(&self, node: NodeId) -> Option<usize> {
         let own = self.nodes().find(|(id, _)| *id == node)?.1.len();
         let sets = self.sets().filter(|set| set.nodes.contains(&node));

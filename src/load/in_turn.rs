@@ -38,7 +38,7 @@ where
     let mut unasked = servers.into_iter().zip(tells).enumerate();
     loop {
         if let Some((place, (server, tell))) = unasked.next() {
-            // Nobody listens once another has answered.
+            // The send fails if another server has answered first; that is no error.
             thread::spawn(move || drop(tell.send((place, ask(server)))));
         }
         let heard = match unasked.len() {
@@ -68,7 +68,7 @@ mod tests {
 
     type Outcome = Result<&'static str, &'static str>;
 
-    /// Only a test that fails waits for so long.
+    /// A silent server answers after 30 s, so that a test which waits for it fails and ends.
     const GIVE_UP: Duration = Duration::from_secs(30);
 
     struct Server {

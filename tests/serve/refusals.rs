@@ -214,7 +214,7 @@ fn a_container_that_refuses_the_driver_that_was_asked_for_is_named_with_the_way_
     }
 }
 
-/// Addresses of this machine that nobody has.
+/// `N` addresses on this machine whose ports are free.
 fn free<const N: usize>() -> [String; N] {
     let free = free_ports(N).expect("they are free");
     std::array::from_fn(|place| format!("127.0.0.1:{}", free[place].port()))

@@ -26,7 +26,7 @@ fn look_up(peers: &[Peer]) -> Vec<Vec<IpAddr>> {
     for (place, peer) in peers.iter().enumerate() {
         if peers.iter().filter(|it| it.port == peer.port).count() > 1 {
             let (tell, host) = (tell.clone(), peer.host.clone());
-            // Nobody listens to one that is late.
+            // The send fails if the name took more than 1 s to resolve; it then counts as unknown.
             thread::spawn(move || drop(tell.send((place, resolve(&host, 0)))));
         }
     }
