@@ -247,7 +247,7 @@ fn the_image_copies_what_it_builds_and_its_command_is_one_of_ours() {
     assert!(
         lines
             .iter()
-            .any(|line| line.contains("cargo build --release --locked"))
+            .any(|line| line.contains("cargo build --profile dist --locked"))
     );
     let command = lines.iter().find_map(|line| line.strip_prefix("CMD "));
     let command: Vec<String> =

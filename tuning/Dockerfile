@@ -28,7 +28,7 @@ WORKDIR /source
 COPY . .
 # For `thalweg --version`: --build-arg THALWEG_COMMIT=$(git rev-parse HEAD)
 ARG THALWEG_COMMIT
-RUN cargo build --release --locked --bin thalweg
+RUN cargo build --profile dist --locked --bin thalweg
 
 FROM debian:bookworm-slim
 # The second folder is where volumes of Kafka's image are mounted. Testcontainers' Python module
@@ -36,7 +36,7 @@ FROM debian:bookworm-slim
 RUN useradd --system --user-group --home-dir /data thalweg \
     && install -d -o thalweg -g thalweg /data /var/lib/kafka/data \
     && ln -s /bin/true /usr/local/bin/zookeeper-server-start
-COPY --from=build /source/target/release/thalweg /usr/local/bin/thalweg
+COPY --from=build /source/target/dist/thalweg /usr/local/bin/thalweg
 # Owned by the user, because Testcontainers' scripts write there.
 COPY --chown=thalweg:thalweg tuning/image/kafka /etc/kafka
 COPY --chown=thalweg:thalweg tuning/image/confluent /etc/confluent
