@@ -52,6 +52,6 @@ pub use name::{BadTopicName, check_topic_name};
 pub use quorum_log::{Letter, QuorumLog};
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MINIMUM, ReplicaSet, SetId, SetKind};
-pub use replicate::{ENDS_LEVEL, LEVEL, MOVING_LEVEL, PASSING_LEVEL, RENEWING_LEVEL};
+pub use replicate::{ENDS_LEVEL, LEVEL, MOVING_LEVEL, PASSING_LEVEL, RENEWING_LEVEL, REPAIR_LEVEL};
 pub use topic::{INTERNAL_TOPICS, PartitionPlace, Topic};
 pub use uuid::Uuid;
