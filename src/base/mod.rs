@@ -18,6 +18,7 @@ pub mod plant;
 pub mod quote;
 pub mod random;
 pub mod reading;
+pub(crate) mod scale;
 pub mod time;
 pub mod unit;
 pub mod varint;

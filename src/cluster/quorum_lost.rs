@@ -2,6 +2,7 @@
 //! shorter form.
 
 use super::{Quorum, QuorumLog};
+use crate::base::scale::scaled;
 use crate::journal::{Index, Journal, StreamId};
 
 /// The quorum's stream begins anew after this.
@@ -45,7 +46,7 @@ impl QuorumLog {
     pub(super) fn begin_records_anew(&mut self, journal: &mut Journal) {
         let is_still = self.unkept.is_empty() && self.decided.is_empty();
         let is_kept = self.archive.is_kept(journal);
-        let is_due = self.records_bytes >= RECORDS_BYTES_MAX || self.has_past;
+        let is_due = self.records_bytes >= scaled(RECORDS_BYTES_MAX, 16 << 10) || self.has_past;
         // Only entries tell that two nodes are getting their votes.
         let is_still = is_still && self.quorum.voters().joining.is_none();
         if !is_due || !is_still || !is_kept || self.quorum.last() == 0 {

@@ -7,6 +7,7 @@ use super::frame::{Frame, HISTORIES_MAX};
 use super::leading::Phase;
 use super::replicator::{Replicator, Role, Seat, Wish};
 use crate::base::NodeId;
+use crate::base::scale::scaled;
 use crate::cluster::SetId;
 use crate::journal::{Sequence, StreamId};
 use crate::log::{History, LeaderEpoch, Offset, SetNumber};
@@ -55,7 +56,10 @@ impl Replicator {
             given_up.map_err(|_| Trouble::Later)?;
         }
         let all = seat.partitions.sound_histories(number);
-        let mut parts: Vec<Vec<History>> = all.chunks(HISTORIES_MAX).map(<[_]>::to_vec).collect();
+        let mut parts: Vec<Vec<History>> = all
+            .chunks(scaled(HISTORIES_MAX, 2))
+            .map(<[_]>::to_vec)
+            .collect();
         let last = parts.pop().unwrap_or_default();
         let parts = parts.into_iter().map(|part| (part, false));
         for (histories, is_last) in parts.chain([(last, true)]) {

@@ -5,17 +5,16 @@ use bytes::Bytes;
 use super::frame::{Entries, Frame};
 use super::leading::{Need, Phase, Sending};
 use super::replicator::{Replicator, Role, Seat};
+use crate::base::scale::scaled_in_tests;
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
 use crate::journal::{Entry, ReadDone, ReadRequest, ReadToken, StreamId};
 use crate::log::Offset;
 
-/// Bytes that a follower may owe an answer for: more is sent once it has confirmed some. Tests have
-/// few records, and are to come to each of these limits.
-pub(super) const OWED_BYTES_MAX: usize = if cfg!(test) { 2_000 } else { 32 << 20 };
-/// One read of what a follower lacks.
-const FILL_BYTES: ByteCount = ByteCount(if cfg!(test) { 300 } else { 1 << 20 });
-const FILL_ENTRIES_MAX: usize = if cfg!(test) { 3 } else { 4_096 };
+/// Returns how many bytes may be unacknowledged on a link before the leader stops sending.
+pub(super) fn unacknowledged_bytes_max() -> usize {
+    scaled_in_tests(32 << 20, 2_000)
+}
 
 impl Replicator {
     /// Sends what was sealed since the last time.
@@ -38,7 +37,7 @@ impl Replicator {
             return sets.into_iter().for_each(|set| self.begin(set, node));
         };
         for group in groups {
-            if sending.owed_bytes > OWED_BYTES_MAX {
+            if sending.owed_bytes > unacknowledged_bytes_max() {
                 return;
             }
             let mut entries = Entries {
@@ -94,7 +93,7 @@ impl Replicator {
                 return;
             };
             let sending = &mut link.sending;
-            if sending.owed_bytes > OWED_BYTES_MAX {
+            if sending.owed_bytes > unacknowledged_bytes_max() {
                 return;
             }
             let need = |set| match self.roles.get(&set) {
@@ -200,9 +199,9 @@ fn fill_request(token: ReadToken, stream: StreamId, from: Offset, seat: &Seat<'_
         stream,
         from: from.into(),
         until: range.map_or(from.into(), |(_, end)| end),
-        bytes_max: FILL_BYTES,
+        bytes_max: ByteCount(scaled_in_tests(1 << 20, 300)),
         first_whole: true,
-        entries_max: FILL_ENTRIES_MAX,
+        entries_max: scaled_in_tests(4_096, 3),
     }
 }
 

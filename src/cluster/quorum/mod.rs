@@ -25,6 +25,7 @@ pub use self::kept::Standing;
 use self::past::Past;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
+use crate::base::scale::scaled;
 use crate::base::{NodeId, is_planted};
 
 /// Ticks between two heartbeats of the leader, and without one before another node tries to lead.
@@ -154,7 +155,7 @@ impl Quorum {
             min_election_tick: ELECTION_TICKS,
             max_election_tick: ELECTION_TICKS + 1,
             applied,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
+            max_size_per_msg: scaled(MESSAGE_BYTES_MAX, 2_000),
             max_inflight_msgs: MESSAGES_IN_FLIGHT_MAX,
             check_quorum: true,
             pre_vote: true,
@@ -452,7 +453,7 @@ impl Quorum {
         step.committed = self.take_decided();
         self.note_applied();
         self.unkept.push_back((step.number, encoded(&later)));
-        let spare = self.applied.saturating_sub(ENTRIES_KEPT);
+        let spare = self.applied.saturating_sub(scaled(ENTRIES_KEPT, 4));
         self.node.mut_store().forget(spare);
         Some(step)
     }

@@ -170,7 +170,7 @@ fn a_burst_puts_no_slow_follower_out_of_sync() {
             assert!(cluster.is_in_sync(one, cast.stream), "round {round}");
         }
         assert!(
-            owed_max > sending::OWED_BYTES_MAX,
+            owed_max > sending::unacknowledged_bytes_max(),
             "{owed_max} are no burst"
         );
     }

@@ -44,6 +44,8 @@ pub struct SimDisk {
     next_order: u64,
     /// Stored bytes that were changed behind the broker's back, oldest first.
     harms: Vec<Harm>,
+    /// Durable writes since `take_durable_writes`. None until that is first called.
+    durable_writes: Option<Vec<Bytes>>,
 }
 
 #[derive(Clone, Debug)]
@@ -67,6 +69,7 @@ impl SimDisk {
             tally: Tally::default(),
             next_order: 0,
             harms: Vec::new(),
+            durable_writes: None,
         }
     }
 
@@ -101,6 +104,12 @@ impl SimDisk {
     /// would be.
     pub fn images(&self) -> impl Iterator<Item = Vec<u8>> {
         self.files.values().map(SimFile::image)
+    }
+
+    /// The data of the durable writes that have completed since the last call. The first call
+    /// starts the recording.
+    pub fn take_durable_writes(&mut self) -> Vec<Bytes> {
+        self.durable_writes.replace(Vec::new()).unwrap_or_default()
     }
 
     /// The bytes that the files take in the file system.
@@ -211,6 +220,12 @@ impl SimDisk {
     }
 
     pub(super) fn put(&mut self, file: FileId, at: Position, data: Bytes, durable: bool) {
+        if let Some(writes) = &mut self.durable_writes
+            && durable
+            && self.plant.is_none()
+        {
+            writes.push(Bytes::copy_from_slice(&data));
+        }
         let order = self.next_order;
         self.next_order += 1;
         let file = self.files.entry(file).or_default();
@@ -411,6 +426,19 @@ impl SimDisk {
         let flipped = harm.is_some();
         self.harms.extend(harm);
         flipped
+    }
+
+    /// Flips a bit in the last of these bytes, in each file that stores them within one page.
+    /// Returns false if no file does.
+    pub fn rot_bytes(&mut self, bytes: &[u8]) -> bool {
+        let before = self.harms.len();
+        for (number, file) in &mut self.files {
+            if let Some(at) = file.find(bytes).map(|at| at + bytes.len() as u64 - 1) {
+                self.harms.push(Harm::of(file, *number, at..at + 1));
+                file.flip_bit(at, 3);
+            }
+        }
+        self.harms.len() > before
     }
 
     /// Makes one sector that holds something unreadable; returns where.

@@ -28,7 +28,7 @@ pub use disk::SimDisk;
 pub use faults::{DiskFaults, Plant, Tally};
 pub use harm::Harm;
 pub use logged::logged;
-pub use net::Net;
+pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
 pub use world::{BootFailure, Notice, SocketId, World};
 

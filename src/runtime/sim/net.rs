@@ -10,6 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::Bytes;
+
 use super::network::Packet;
 use super::world::{Notice, START, SocketId, World};
 use crate::base::random::Random;
@@ -22,6 +24,20 @@ const DIAL_WAIT: Span = Span::seconds(1);
 
 /// What a machine may be sent before it has received what came earlier.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
+
+/// A slow link delivers bytes in packets of at most this size, so that a receiver sees progress.
+const PACKET_BYTES_MAX: usize = 16 << 10;
+
+/// Delay and bandwidth from one machine to another.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkSpeed {
+    /// Every packet takes this much longer.
+    pub delay: Span,
+    /// Each connection adds a delay of its own, up to this, so that one can overtake another.
+    pub connection_delay_max: Span,
+    /// Shared by all connections. None: unlimited.
+    pub bytes_per_second: Option<u64>,
+}
 
 /// One end of a connection between two machines: the world, and the socket there.
 type End = (usize, SocketId);
@@ -36,6 +52,8 @@ struct Flow {
     is_finished: bool,
     /// Since when nothing has been acknowledged of what was sent.
     unanswered_since: Option<Ticks>,
+    /// When the link has transmitted all that was sent so far.
+    transmitted_at: Ticks,
 }
 
 /// What the network does at some time.
@@ -65,6 +83,8 @@ pub struct Net<M: Machine> {
     held_up: BTreeSet<End>,
     /// From where to where nothing gets through.
     cuts: BTreeSet<(usize, usize)>,
+    /// By sender and receiver. Links that are not listed are as fast as `delay_max` says.
+    speeds: BTreeMap<(usize, usize), LinkSpeed>,
     queue: BTreeMap<(Ticks, u64), Hop>,
     order: u64,
     weather: Random,
@@ -84,6 +104,7 @@ impl<M: Machine> Net<M> {
             flows: BTreeMap::new(),
             held_up: BTreeSet::new(),
             cuts: BTreeSet::new(),
+            speeds: BTreeMap::new(),
             queue: BTreeMap::new(),
             order: 0,
             weather: Random::with_seed(seed).fork(7),
@@ -124,6 +145,11 @@ impl<M: Machine> Net<M> {
     /// The same for what `from` sends to `to`. What `to` sends arrives, but its answers do not.
     pub fn cut_one_way(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
+    }
+
+    /// Sets the speed of what `from` sends to `to` from now on.
+    pub fn set_link(&mut self, from: usize, to: usize, speed: LinkSpeed) {
+        self.speeds.insert((from, to), speed);
     }
 
     /// Resets every connection between two nodes at once, on both sides.
@@ -181,6 +207,7 @@ impl<M: Machine> Net<M> {
                 self.happen(hop);
                 continue;
             };
+            let _span = tracing::debug_span!("sim", node, ms = self.now.0 / 1_000_000).entered();
             let notice = self.worlds[node].next(self.now);
             if let Some(notice) = notice.and_then(|notice| self.sift(node, notice)) {
                 return Some((node, notice));
@@ -284,6 +311,7 @@ impl<M: Machine> Net<M> {
                 bytes: 0,
                 is_finished: false,
                 unanswered_since: None,
+                transmitted_at: Ticks(0),
             };
             self.flows.insert(from, flow);
         }
@@ -299,9 +327,16 @@ impl<M: Machine> Net<M> {
             self.held_up.insert(from);
             return;
         }
-        let bytes = self.world(from.0).take(from.1);
-        if !bytes.is_empty() {
-            self.carry(from, Packet::Bytes(bytes.into()));
+        let mut bytes = Bytes::from(self.world(from.0).take(from.1));
+        let speed = self.speeds.get(&(from.0, to.0));
+        let is_limited = speed.is_some_and(|speed| speed.bytes_per_second.is_some());
+        while !bytes.is_empty() {
+            let most = if is_limited {
+                PACKET_BYTES_MAX
+            } else {
+                usize::MAX
+            };
+            self.carry(from, Packet::Bytes(bytes.split_to(bytes.len().min(most))));
         }
         let flow = self.flows.get_mut(&from).expect("it was there");
         if std::mem::take(&mut flow.is_finished) {
@@ -325,8 +360,28 @@ impl<M: Machine> Net<M> {
         }
     }
 
+    /// When a packet that is sent now arrives, before the random part of its delay.
+    fn transmit(&mut self, from: End, packet: &Packet) -> Option<Ticks> {
+        let (now, to) = (self.now, self.flows.get(&from)?.to.0);
+        let speed = *self.speeds.get(&(from.0, to))?;
+        let mut sent = now;
+        if let (Packet::Bytes(bytes), Some(rate)) = (packet, speed.bytes_per_second) {
+            // Busy connections get equal shares of the bandwidth, as with TCP.
+            let is_busy = |(end, flow): &(&End, &Flow)| {
+                **end != from && (end.0, flow.to.0) == (from.0, to) && flow.transmitted_at > now
+            };
+            let sharing = 1 + self.flows.iter().filter(is_busy).count() as u64;
+            let flow = self.flows.get_mut(&from)?;
+            let span = Span(bytes.len() as u64 * sharing * 1_000_000_000 / rate);
+            flow.transmitted_at = flow.transmitted_at.max(now) + span;
+            sent = flow.transmitted_at;
+        }
+        let own = Random::with_seed(from.1.0).below(speed.connection_delay_max.0.max(1));
+        Some(sent + speed.delay + Span(own))
+    }
+
     fn carry(&mut self, from: End, packet: Packet) {
-        let time = self.now + self.delay();
+        let time = self.transmit(from, &packet).unwrap_or(self.now) + self.delay();
         let Some(flow) = self.flows.get_mut(&from) else {
             return;
         };

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use kafka_protocol::protocol::Request;
 
-use super::{Asked, Cluster, End, NODES, Reply, after};
+use super::{Asked, Cluster, End, Reply, after};
 use crate::base::random::Random;
 use crate::base::{Span, Ticks};
 use crate::shard::tests::{fetch_of, name, produce_of, text, values_in};
@@ -76,7 +76,7 @@ impl Line {
         }
         let node = self
             .node
-            .unwrap_or(self.random.below(NODES as u64) as usize);
+            .unwrap_or(self.random.below(cluster.nodes as u64) as usize);
         if self.end.is_none_or(|end| end.0 != node) {
             if let Some(end) = self.end.take() {
                 cluster.hang_up(end);

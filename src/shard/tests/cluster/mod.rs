@@ -48,6 +48,7 @@ use kafka_protocol::protocol::Request as Message;
 
 use super::{config, creation};
 use crate::admin::replicas::replicate;
+use crate::admin::{BrokerConfig, BrokerKey};
 use crate::base::{NodeId, ShardId, Span, Ticks};
 use crate::cluster::{ListenerAddress, Metadata, PartitionPlace, Recovery, ReplicaSet};
 use crate::journal::Settings;
@@ -57,8 +58,9 @@ use crate::shard::metadata::controller::Controller;
 use crate::shard::{Addresses, ClusterConfig, Peer, Shard, ShardError};
 use crate::wire::client;
 
+/// The size of a cluster, unless it is made by `Cluster::down_of`.
 const NODES: usize = 3;
-/// A machine that is none of the nodes'.
+/// A machine that is none of the three nodes'.
 const ELSEWHERE: usize = NODES;
 /// Where nodes connect to each other.
 const PEER_PORT: u16 = 9192;
@@ -87,6 +89,10 @@ pub enum Reply<R> {
 pub struct Cluster {
     pub net: Net<Shard>,
     seed: u64,
+    /// How many nodes there are.
+    pub nodes: usize,
+    /// Broker keys and their values for every process that starts.
+    pub broker_configs: Vec<(&'static str, String)>,
     /// The sizes of every journal. They are set before the first node starts.
     journal: Settings,
     /// Nodes whose process may end by itself, and the exit codes of those that did.
@@ -97,7 +103,7 @@ pub struct Cluster {
     /// They are told of so many nodes, the first ones.
     listed: usize,
     /// How often each node got an empty disk.
-    wiped: [u64; NODES],
+    wiped: Vec<u64>,
     /// Processes so far.
     processes: u64,
     correlation: i32,
@@ -136,25 +142,33 @@ impl Cluster {
 
     /// The same, with a number of shards for each node.
     pub fn down_with(seed: u64, shards: [u16; NODES]) -> Self {
+        Self::down_of(seed, &shards)
+    }
+
+    /// A cluster of any size that is not running yet, with this number of shards on each node.
+    pub fn down_of(seed: u64, shards: &[u16]) -> Self {
+        let nodes = shards.len();
         if std::env::var_os("THALWEG_SIM_LOG").is_some() {
             let _ = tracing_subscriber::fmt().with_test_writer().try_init();
         }
         let world = |node| {
-            let seed = seed.wrapping_mul(NODES as u64).wrapping_add(node);
-            let shards = shards[node as usize % NODES];
+            let seed = seed.wrapping_mul(nodes as u64).wrapping_add(node);
+            let shards = shards[node as usize % nodes];
             let mut world = World::new(seed, shards, DiskFaults::NONE);
             world.nodes_port = Some(PEER_PORT);
             world
         };
         Self {
-            net: Net::new(seed, (0..=ELSEWHERE as u64).map(world).collect()),
+            net: Net::new(seed, (0..=nodes as u64).map(world).collect()),
             seed,
+            nodes,
+            broker_configs: Vec::new(),
             journal: config(1).journal,
             may_end: Vec::new(),
             ended: BTreeMap::new(),
             secrets: ("a secret", None),
-            listed: NODES,
-            wiped: [0; NODES],
+            listed: nodes,
+            wiped: vec![0; nodes],
             processes: 0,
             correlation: 0,
             received: BTreeMap::new(),
@@ -180,10 +194,32 @@ impl Cluster {
         self.processes += 1;
         let process = self.processes;
         let (journal, cores) = (self.journal_of(node), self.shards(place).len());
-        let host = |other: usize| match other == node {
-            true => format!("node-{place}"),
-            false => format!("node-{other}"),
-        };
+        let cluster = Arc::new(self.cluster_config(place, node, cores));
+        let broker = self.broker_config();
+        let (nodes, world) = (self.nodes, self.net.world(place));
+        let made = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
+            let mut config = config(cores as u16);
+            config.node = NodeId(node as u16);
+            config.cluster_id = format!("cluster-{process}");
+            config.addresses = Addresses::of_one(&format!("node-{place}"), 9092);
+            config.journal = journal;
+            if let Some(broker) = &broker {
+                config.apply(broker.clone());
+            }
+            if is_one {
+                config.cluster = Some(cluster.clone());
+                replicate(Arc::make_mut(&mut config.broker), nodes);
+            }
+            Shard::open(boot, config)
+        });
+        made.map_err(|failure| match failure {
+            BootFailure::Refused(_, error) => error,
+            BootFailure::Died => unreachable!("no death was asked for"),
+        })
+    }
+
+    fn cluster_config(&self, place: usize, node: usize, shards: usize) -> ClusterConfig {
+        let host = |other: usize| format!("node-{}", if other == node { place } else { other });
         let peer = |node: usize| Peer {
             node: NodeId(node as u16),
             host: host(node),
@@ -194,37 +230,26 @@ impl Cluster {
             host: host(node),
             port: 9092,
         };
-        let cluster = Arc::new(ClusterConfig {
+        let recovery = self.recovery.clone().filter(|(of, _)| *of == node);
+        ClusterConfig {
             peers: (0..self.listed).map(peer).collect(),
             port: PEER_PORT,
-            process,
+            process: self.processes,
             listeners: vec![listener],
-            journals: vec![journal.incarnation; cores],
+            journals: vec![self.journal_of(node).incarnation; shards],
             secret: self.secrets.0.into(),
             other_secret: self.secrets.1.map(Into::into),
-            recovery: self
-                .recovery
-                .clone()
-                .filter(|(of, _)| *of == node)
-                .map(|it| it.1),
-        });
-        let world = self.net.world(place);
-        let made = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
-            let mut config = config(cores as u16);
-            config.node = NodeId(node as u16);
-            config.cluster_id = format!("cluster-{process}");
-            config.addresses = Addresses::of_one(&host(node), 9092);
-            config.journal = journal;
-            if is_one {
-                config.cluster = Some(cluster.clone());
-                replicate(Arc::make_mut(&mut config.broker), NODES);
-            }
-            Shard::open(boot, config)
-        });
-        made.map_err(|failure| match failure {
-            BootFailure::Refused(_, error) => error,
-            BootFailure::Died => unreachable!("no death was asked for"),
-        })
+            recovery: recovery.map(|it| it.1),
+        }
+    }
+
+    fn broker_config(&self) -> Option<Arc<BrokerConfig>> {
+        let mut broker = BrokerConfig::default();
+        for (name, value) in &self.broker_configs {
+            let key = BrokerKey::find(name).unwrap_or_else(|| panic!("no key {name}"));
+            broker.set(key, value).expect("the value is valid");
+        }
+        (!self.broker_configs.is_empty()).then(|| Arc::new(broker))
     }
 
     fn journal_of(&self, node: usize) -> Settings {
@@ -259,7 +284,7 @@ impl Cluster {
     }
 
     pub fn cut_off(&mut self, node: usize) {
-        let others = (0..NODES).filter(|other| *other != node);
+        let others = (0..self.nodes).filter(|other| *other != node);
         others.for_each(|other| self.net.cut(node, other));
     }
 
@@ -288,7 +313,8 @@ impl Cluster {
     pub fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Self) -> bool) {
         let end = self.net.now() + PATIENCE;
         while !is_so(self) {
-            let state = |cluster: &mut Self| (0..NODES).map(|node| cluster.state(node)).collect();
+            let state =
+                |cluster: &mut Self| (0..cluster.nodes).map(|node| cluster.state(node)).collect();
             if self.net.now() > end {
                 let states: Vec<String> = state(self);
                 panic!("seed {}: never: {what}\n{}", self.seed, states.join("\n"));
@@ -350,7 +376,7 @@ impl Cluster {
                 .map(|it| (it.process, it.state, &it.troubled));
             lines += &format!("\n  {node:?} {member:?}");
         }
-        for set in known.sets().filter(|set| set.nodes.len() == NODES) {
+        for set in known.sets().filter(|set| known.set_load(set.id) > 0) {
             let ReplicaSet {
                 id,
                 nodes,
@@ -379,7 +405,7 @@ impl Cluster {
     /// True if all nodes are there, in sync, and know the same.
     pub fn is_whole(&mut self) -> bool {
         let mut all = Vec::new();
-        for node in 0..NODES {
+        for node in 0..self.nodes {
             let machine = self.net.world(node).machine(ShardId::ZERO);
             let is_ready =
                 machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening);
@@ -388,25 +414,28 @@ impl Cluster {
             };
             all.push(known.clone());
         }
+        let nodes = self.nodes;
         let mut votes = |node: &usize| {
             let machine = self.net.world(*node).machine(ShardId::ZERO);
             let controller = machine.and_then(|machine| machine.controller.as_ref());
             let quorum = controller.and_then(Controller::seen_quorum);
-            quorum.is_some_and(|quorum| quorum.voters().voters.len() == NODES)
+            // The number of voters is odd.
+            let voters = [0, 1, 1, 3, 3][..].get(nodes).copied().unwrap_or(5);
+            quorum.is_some_and(|quorum| quorum.voters().voters.len() >= voters)
         };
-        if !(0..NODES).all(|node| votes(&node)) {
+        if !(0..nodes).all(|node| votes(&node)) {
             return false;
         }
         let is_same = all.iter().all(|known| *known == all[0]);
-        let are_there = (0..NODES).all(|node| all[0].is_there(NodeId(node as u16)));
+        let are_there = (0..self.nodes).all(|node| all[0].is_there(NodeId(node as u16)));
         let in_sync = all[0].sets().all(|set| set.is_whole());
-        let has_sets = all[0].sets().any(|set| set.nodes.len() == NODES);
+        let has_sets = all[0].sets().any(|set| set.nodes.len() == nodes.min(NODES));
         is_same && are_there && in_sync && has_sets
     }
 
     /// Where a partition is.
     pub fn place(&mut self, topic: &str, partition: u32) -> PartitionPlace {
-        let mut known = (0..NODES).filter_map(|node| {
+        let mut known = (0..self.nodes).filter_map(|node| {
             let machine = self.net.world(node).machine(ShardId::ZERO)?;
             machine.known_metadata()?.partition(topic, partition)
         });

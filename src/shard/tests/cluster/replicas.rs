@@ -116,7 +116,9 @@ impl Cluster {
             };
             all.iter().all(is_settled)
         });
-        let stored: Vec<_> = (0..NODES).map(|node| self.stored(node, &all)).collect();
+        let stored: Vec<_> = (0..self.nodes)
+            .map(|node| self.stored(node, &all))
+            .collect();
         for subject in &all {
             for node in subject.nodes.iter().copied() {
                 let nodes = [subject.nodes[0], node];
@@ -160,10 +162,10 @@ impl Cluster {
     /// same of its producers.
     #[track_caller]
     pub fn check_producers(&mut self, topic: &str) {
-        let places = (0..NODES).find_map(|node| self.metadata(node)?.topic(topic).cloned());
+        let places = (0..self.nodes).find_map(|node| self.metadata(node)?.topic(topic).cloned());
         for place in places.iter().flat_map(|topic| topic.partitions()) {
             let mut seen = BTreeMap::new();
-            for node in 0..NODES {
+            for node in 0..self.nodes {
                 let Some(history) = self.history(node, place) else {
                     continue;
                 };
@@ -281,7 +283,11 @@ fn subjects(known: &Metadata) -> Vec<Subject> {
             Subject {
                 name: format!("{}-{}", topic.name, place.partition),
                 place,
-                nodes: (0..NODES).filter(holds).collect(),
+                nodes: known
+                    .nodes()
+                    .map(|(node, _)| usize::from(node.0))
+                    .filter(holds)
+                    .collect(),
                 is_compacted: topic.config.cleanup.compact,
             }
         }));
