@@ -37,6 +37,8 @@ mod refusals;
 mod retention;
 #[path = "serve/sizes.rs"]
 mod sizes;
+#[path = "serve/verify.rs"]
+mod verify;
 
 use std::time::{Duration, Instant};
 

@@ -14,6 +14,7 @@ use super::paths;
 use super::recover::Recover;
 use super::time::parse_time;
 use super::transaction::Transaction;
+use super::verify::Verify;
 use super::{VERSION, exit_codes_help};
 
 /// A commit log that speaks the Kafka protocol.
@@ -95,6 +96,11 @@ pub enum Cluster {
         #[command(flatten)]
         broker: Broker,
     },
+    /// Read every replica, check its checksums, and compare it with the others.
+    ///
+    /// Exits with 1 if replicas differ or are damaged, and with 75 if one could not be read.
+    #[command(after_help = "Example:\n  thalweg cluster verify --topic orders --rate 100MiB")]
+    Verify(Verify),
     /// Begin the cluster anew with the data of one stopped node, as most others are lost for good.
     ///
     /// Without --execute this only tells what would be lost.

@@ -43,6 +43,7 @@ pub mod table;
 pub mod time;
 pub mod topic;
 pub mod transaction;
+pub mod verify;
 
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -217,6 +218,7 @@ pub fn main() -> ExitCode {
         Command::Group(command) => group::run(&command),
         Command::Transaction(command) => transaction::run(&command),
         Command::Cluster(Cluster::Status { broker }) => status::run(&broker),
+        Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),

@@ -16,6 +16,10 @@ pub const EMPTY: i32 = 10_003;
 /// The same for a node that has too few shards for its replicas: how many it needs, as an i16.
 pub const SHARDS_NEEDED: i32 = 10_004;
 
+/// `replica_id` of a Fetch or ListOffsets that any replica answers, not only the leader. Kafka has
+/// it for debugging and for its replica verification tool.
+pub const DEBUGGING_REPLICA_ID: i32 = -2;
+
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// One of Kafka's error codes, as replies carry them.

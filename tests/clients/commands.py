@@ -87,6 +87,8 @@ ADMIN = [
     ("config describe --topic stock --output json", ""),
     ("config unset --topic stock retention.ms --output json", ""),
     ("config describe --topic stock --all --output json", ""),
+    ("cluster verify --topic stock --rate 10MiB", ""),
+    ("cluster verify --topic stock --output json", ""),
     ("config describe --topic stock", ""),
     ("config set --topic stock retention.ms=50000 --output json", ""),
     ("topic alter stock --unset retention.ms --output json", ""),

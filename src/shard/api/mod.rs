@@ -404,6 +404,23 @@ impl Shard {
         }
     }
 
+    /// As `led_partition`. With `any_replica`, also a partition that this node follows.
+    pub(super) fn served_partition(
+        &self,
+        topic: &Topic,
+        index: i32,
+        any_replica: bool,
+    ) -> Result<PartitionPlace, ApiError> {
+        if any_replica {
+            let place = self.find_partition(topic, index)?;
+            let set = place.set.and_then(|set| self.metadata.known()?.set(set));
+            if set.is_some_and(|set| set.nodes.contains(&self.config.node)) {
+                return Ok(place);
+            }
+        }
+        self.led_partition(topic, index)
+    }
+
     /// A brief call has ended: resumes connections if there is room for more.
     pub(super) fn after_brief_call(&mut self) {
         if self.requests.calls.brief() < MESH_CALLS_MAX / 2 {

@@ -20,6 +20,8 @@ use super::unread::Unread;
 pub struct FetchCall {
     pub context: RequestContext,
     pub isolation: Isolation,
+    /// Followers answer it, too (`DEBUGGING_REPLICA_ID`), unless it belongs to a session.
+    pub any_replica: bool,
     pub bytes_max: usize,
     pub bytes_min: usize,
     pub(super) deadline: Ticks,

@@ -32,6 +32,7 @@ use crate::shard::machine::Shard;
 use crate::shard::message::{FetchAsk, FetchedPart, Message, Place, RequestContext, Wait};
 use crate::shard::timers::{Timer, Token};
 use crate::wire::batch::Codec;
+use crate::wire::codes::DEBUGGING_REPLICA_ID;
 use crate::wire::messages::FetchRequest;
 use crate::wire::{ErrorCode, fetch_reply};
 
@@ -61,6 +62,7 @@ impl Shard {
         let mut call = FetchCall {
             context,
             isolation: isolation(request.isolation_level),
+            any_replica: request.replica_id.0 == DEBUGGING_REPLICA_ID,
             bytes_max: positive(request.max_bytes)
                 .min(self.config.defaults.fetch_bytes_max.as_usize()),
             bytes_min: positive(request.min_bytes),
@@ -118,14 +120,15 @@ impl Shard {
         }
     }
 
-    /// A partition that is led here, and whose topic's codec the client can know.
+    /// A partition that is served here, and whose topic's codec the client can know.
     fn readable_partition(
         &self,
         topic: &Topic,
         index: i32,
         version: i16,
+        any_replica: bool,
     ) -> Result<PartitionPlace, ApiError> {
-        let place = self.led_partition(topic, index)?;
+        let place = self.served_partition(topic, index, any_replica)?;
         let stored_in = || self.metadata.topic_configs.of(topic).compression;
         if version < ZSTD_SINCE && stored_in() == Some(Codec::Zstd) {
             let code = ErrorCode::UnsupportedCompressionType;

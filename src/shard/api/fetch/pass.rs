@@ -272,7 +272,7 @@ impl Shard {
         let version = call.context.to.version;
         let found = self
             .find_topic(&part.topic.name, part.topic.id)
-            .and_then(|topic| self.readable_partition(topic, part.index, version));
+            .and_then(|topic| self.readable_partition(topic, part.index, version, false));
         match found {
             Ok(home) => {
                 let ask = read_ask(part.position, call.isolation);

@@ -184,9 +184,9 @@ impl Shard {
         let topic = call.topics.len() - 1;
         let (name, id) = &call.topics[topic];
         let version = call.context.to.version;
-        let found = self
-            .find_topic(name, *id)
-            .and_then(|found| self.readable_partition(found, partition.partition, version));
+        let found = self.find_topic(name, *id).and_then(|found| {
+            self.readable_partition(found, partition.partition, version, call.any_replica)
+        });
         let place = Place(call.parts.len() as u32);
         call.parts.push(Part {
             topic,

@@ -12,6 +12,7 @@ use crate::shard::api::error::ApiError;
 use crate::shard::api::fields::{isolation, leader_epoch};
 use crate::shard::machine::Shard;
 use crate::shard::message::{OffsetAsk, PartitionQuery, QueryResult, RequestContext};
+use crate::wire::codes::DEBUGGING_REPLICA_ID;
 use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -81,7 +82,8 @@ impl Shard {
             topic: TopicName::default(),
             partitions: Vec::new().into_iter(),
         };
-        let call = QueryCall::new(context, QueryKind::Offsets).of_partitions(count);
+        let mut call = QueryCall::new(context, QueryKind::Offsets).of_partitions(count);
+        call.any_replica = request.replica_id.0 == DEBUGGING_REPLICA_ID;
         self.ask(call, questions);
     }
 }

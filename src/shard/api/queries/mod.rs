@@ -54,6 +54,8 @@ pub struct QueryCall {
     pub holds: bool,
     /// When the client waits no longer. Only deletions wait, for replicas.
     pub until: Ticks,
+    /// Followers answer it, too (`DEBUGGING_REPLICA_ID`).
+    pub any_replica: bool,
     missing: usize,
     shares: BTreeMap<ShardId, Vec<QueryPart>>,
 }
@@ -86,6 +88,7 @@ impl QueryCall {
             parts: Vec::new(),
             holds: false,
             until: Ticks::MAX,
+            any_replica: false,
             missing: 0,
             shares: BTreeMap::new(),
         }
@@ -168,8 +171,19 @@ impl Shard {
         index: i32,
         query: Result<PartitionQuery, ApiError>,
     ) -> Result<(ShardId, QueryPart), ApiError> {
+        self.replica_query(name, index, query, false)
+    }
+
+    /// As `partition_query`. With `any_replica`, also about a partition that this node follows.
+    fn replica_query(
+        &self,
+        name: &TopicName,
+        index: i32,
+        query: Result<PartitionQuery, ApiError>,
+        any_replica: bool,
+    ) -> Result<(ShardId, QueryPart), ApiError> {
         let topic = self.find_topic(name, crate::cluster::Uuid::nil())?;
-        let place = self.led_partition(topic, index)?;
+        let place = self.served_partition(topic, index, any_replica)?;
         let part = QueryPart {
             place: Place(0),
             stream: place.stream,

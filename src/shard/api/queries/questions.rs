@@ -85,7 +85,8 @@ impl Shard {
                 Some(Question::Repeated) => {}
                 Some(Question::Refused(index, error)) => call.part(index, Err(error)),
                 Some(Question::Partition(index, query)) => {
-                    let found = self.partition_query(call.last_topic(), index, query);
+                    let found =
+                        self.replica_query(call.last_topic(), index, query, call.any_replica);
                     call.part(index, found);
                 }
                 None => return self.questions_read(long),

@@ -1,0 +1,325 @@
+//! Compares the replicas of one partition, batch by batch, without any I/O of its own.
+//!
+//! Replicas apply retention and compaction at different times. So a replica may lack what lies
+//! below its log start, and any record of a compacted topic. What two replicas both have must be
+//! equal.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::base::crc::crc32c;
+use crate::base::limits::BATCH_BYTES_MAX;
+use crate::wire::batch::{BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, Record, records};
+
+/// Beyond this many findings of a partition, a new one widens the last of its kind.
+const FINDINGS_MAX: usize = 100;
+
+/// What a replica returns for an offset.
+#[derive(Clone, Debug)]
+pub enum Read {
+    /// Batches from the one that contains the offset on. None at all: it has none before `end`.
+    Records {
+        bytes: Bytes,
+        end: i64,
+    },
+    /// Its log starts at this later offset.
+    Trimmed(i64),
+    Damaged,
+    /// Nothing more can be read from it: `Kind::Deleted` or `Kind::Unavailable`.
+    Stopped(Kind),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The replicas hold different records.
+    Different,
+    /// The nodes lack records that another replica has.
+    Missing,
+    /// The nodes cannot read the records, or these fail their checksum.
+    Damaged,
+    /// Not compared: the nodes have deleted records that another replica still has.
+    Trimmed,
+    /// Not compared: the nodes have compacted away records that another replica still has.
+    Compacted,
+    /// Not compared: the topic was deleted during the run.
+    Deleted,
+    /// Not compared, for this reason. A later run may succeed.
+    Unavailable(String),
+}
+
+impl Kind {
+    pub fn is_difference(&self) -> bool {
+        matches!(self, Self::Different | Self::Missing)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: Kind,
+    pub offsets: Range<i64>,
+    /// Groups of nodes. For `Different` each group agrees within itself; otherwise there is one.
+    pub nodes: Vec<Vec<i32>>,
+}
+
+/// The result for one partition.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub findings: Vec<Finding>,
+    /// Batches that were read from at least two replicas.
+    pub batches_compared: u64,
+}
+
+impl Outcome {
+    /// Adds a finding, or widens an earlier one of the same kind and nodes that it continues.
+    fn note(&mut self, kind: Kind, offsets: Range<i64>, nodes: Vec<Vec<i32>>) {
+        let is_summary = kind == Kind::Compacted || self.findings.len() >= FINDINGS_MAX;
+        let mut earlier = self.findings.iter_mut().rev();
+        match earlier.find(|it| it.kind == kind && it.nodes == nodes) {
+            Some(last) if is_summary || last.offsets.end >= offsets.start => {
+                last.offsets.end = last.offsets.end.max(offsets.end);
+            }
+            _ => self.findings.push(Finding {
+                kind,
+                offsets,
+                nodes,
+            }),
+        }
+    }
+
+    fn note_node(&mut self, kind: Kind, offsets: Range<i64>, node: i32) {
+        self.note(kind, offsets, vec![vec![node]]);
+    }
+}
+
+/// Compares offsets below `end`. `read` takes a node and an offset.
+pub fn compare(
+    nodes: &[i32],
+    end: i64,
+    is_compacted: bool,
+    read: &mut impl FnMut(i32, i64) -> Read,
+) -> Outcome {
+    let mut outcome = Outcome::default();
+    let mut cursors: Vec<Cursor> = nodes.iter().map(|node| Cursor::new(*node)).collect();
+    cursors.sort_by_key(|cursor| cursor.node);
+    loop {
+        for cursor in &mut cursors {
+            cursor.fill(end, read, &mut outcome);
+        }
+        let heads = cursors.iter().filter_map(|cursor| cursor.batches.front());
+        let Some(offsets) = heads.map(Batch::offsets).min_by_key(|it| it.start) else {
+            return outcome;
+        };
+        let mut copies = Vec::new();
+        for cursor in &mut cursors {
+            let is_next = |batch: &mut Batch| batch.header.base_offset == offsets.start;
+            match cursor.batches.pop_front_if(is_next) {
+                Some(batch) => copies.push((cursor.node, batch)),
+                None => {
+                    if let Some(kind) = cursor.why_absent(&offsets, is_compacted) {
+                        outcome.note_node(kind, offsets.clone(), cursor.node);
+                    }
+                }
+            }
+        }
+        outcome.batches_compared += u64::from(copies.len() > 1);
+        let groups = groups(copies.iter().map(|(node, batch)| (*node, &batch.bytes)));
+        if groups.len() > 1 && is_compacted {
+            compare_compacted(&copies, offsets, &mut outcome);
+        } else if groups.len() > 1 {
+            outcome.note(Kind::Different, offsets, groups);
+        }
+    }
+}
+
+/// Compares copies of one batch from which compaction may have removed different records.
+fn compare_compacted(copies: &[(i32, Batch)], offsets: Range<i64>, outcome: &mut Outcome) {
+    let origins = groups(copies.iter().map(|(node, batch)| (*node, batch.origin())));
+    if origins.len() > 1 {
+        return outcome.note(Kind::Different, offsets, origins);
+    }
+    let mut by_offset: BTreeMap<i64, Vec<(i32, Record)>> = BTreeMap::new();
+    let mut nodes = Vec::new();
+    for (node, batch) in copies {
+        let all = records(&batch.bytes, BATCH_BYTES_MAX.as_usize());
+        let Ok(all) = all.and_then(Iterator::collect::<Result<Vec<Record>, _>>) else {
+            outcome.note_node(Kind::Damaged, offsets.clone(), *node);
+            continue;
+        };
+        nodes.push(*node);
+        for record in all {
+            let copies = by_offset.entry(record.offset).or_default();
+            copies.push((*node, record));
+        }
+    }
+    for (offset, copies) in by_offset {
+        let offsets = offset..offset.saturating_add(1);
+        let lacks = |node: &&i32| copies.iter().all(|(holder, _)| holder != *node);
+        for node in nodes.iter().filter(lacks) {
+            outcome.note_node(Kind::Compacted, offsets.clone(), *node);
+        }
+        let groups = groups(copies.into_iter());
+        if groups.len() > 1 {
+            outcome.note(Kind::Different, offsets, groups);
+        }
+    }
+}
+
+/// Groups the nodes by their value.
+fn groups<T: PartialEq>(values: impl Iterator<Item = (i32, T)>) -> Vec<Vec<i32>> {
+    let mut groups: Vec<(T, Vec<i32>)> = Vec::new();
+    for (node, value) in values {
+        match groups.iter_mut().find(|(known, _)| *known == value) {
+            Some((_, nodes)) => nodes.push(node),
+            None => groups.push((value, vec![node])),
+        }
+    }
+    groups.into_iter().map(|(_, nodes)| nodes).collect()
+}
+
+#[derive(Debug)]
+struct Batch {
+    header: BatchHeader,
+    bytes: Bytes,
+}
+
+impl Batch {
+    /// Takes the first batch off `bytes`. None: they hold no whole batch.
+    fn take(bytes: &mut Bytes) -> Option<Self> {
+        let header = BatchHeader::parse(bytes).ok()?;
+        let size = header.size()?;
+        (BATCH_HEADER_BYTES..=bytes.len())
+            .contains(&size)
+            .then(|| Self {
+                header,
+                bytes: bytes.split_to(size),
+            })
+    }
+
+    fn offsets(&self) -> Range<i64> {
+        self.header.base_offset..self.header.last_offset().saturating_add(1)
+    }
+
+    fn is_intact(&self) -> bool {
+        crc32c(&self.bytes[BATCH_HEAD_BYTES..]) == self.header.crc
+    }
+
+    /// The fields of the header that compaction never changes.
+    fn origin(&self) -> impl PartialEq + use<> {
+        let it = &self.header;
+        let producer = (it.producer_id, it.producer_epoch, it.base_sequence);
+        let kind = (it.is_transactional(), it.is_control());
+        (it.last_offset_delta, it.leader_epoch, producer, kind)
+    }
+}
+
+/// How far one replica has been read.
+struct Cursor {
+    node: i32,
+    /// The offset to read next. None before the first read, which even an empty partition gets.
+    next: Option<i64>,
+    /// Read and not compared yet.
+    batches: VecDeque<Batch>,
+    log_start: i64,
+    /// Offsets that it could not return, and that have their finding already.
+    reported: Vec<Range<i64>>,
+}
+
+impl Cursor {
+    fn new(node: i32) -> Self {
+        Self {
+            node,
+            next: None,
+            batches: VecDeque::new(),
+            log_start: 0,
+            reported: Vec::new(),
+        }
+    }
+
+    /// Reads until there is a batch to compare, or `end` is reached.
+    fn fill(&mut self, end: i64, read: &mut impl FnMut(i32, i64) -> Read, outcome: &mut Outcome) {
+        while self.batches.is_empty() && self.next.is_none_or(|next| next < end) {
+            let from = self.next.unwrap_or(0);
+            let next = match read(self.node, from) {
+                Read::Records { bytes, end: known } if bytes.is_empty() => known,
+                Read::Records { bytes, .. } => self.add(bytes, from..end, outcome),
+                Read::Trimmed(start) => {
+                    self.log_start = start;
+                    start
+                }
+                Read::Damaged => {
+                    let is_damaged = |offset| matches!(read(self.node, offset), Read::Damaged);
+                    let until = end_of_damage(from..end, is_damaged);
+                    self.report(Kind::Damaged, from..until, outcome)
+                }
+                Read::Stopped(kind) => self.report(kind, from..end.max(from), outcome),
+            };
+            self.next = Some(next.max(from + 1));
+        }
+    }
+
+    /// Queues the intact batches that overlap `wanted`, and returns the offset to read next.
+    fn add(&mut self, mut bytes: Bytes, wanted: Range<i64>, outcome: &mut Outcome) -> i64 {
+        let mut next = wanted.start;
+        while next < wanted.end
+            && let Some(batch) = Batch::take(&mut bytes)
+        {
+            let offsets = batch.offsets();
+            if offsets.start >= wanted.end {
+                return wanted.end;
+            } else if !batch.is_intact() {
+                self.report(Kind::Damaged, offsets.clone(), outcome);
+            } else if offsets.end > next {
+                self.batches.push_back(batch);
+            }
+            next = next.max(offsets.end);
+        }
+        next
+    }
+
+    fn report(&mut self, kind: Kind, offsets: Range<i64>, outcome: &mut Outcome) -> i64 {
+        outcome.note_node(kind, offsets.clone(), self.node);
+        self.reported.push(offsets.clone());
+        offsets.end
+    }
+
+    /// Why this replica has no batch at `offsets`, which another has. None: that is reported.
+    fn why_absent(&mut self, offsets: &Range<i64>, is_compacted: bool) -> Option<Kind> {
+        self.reported.retain(|range| range.end > offsets.start);
+        if self.reported.iter().any(|range| range.start < offsets.end) {
+            return None;
+        }
+        let head = self.batches.front();
+        let overlaps = head.is_some_and(|batch| batch.header.base_offset < offsets.end);
+        Some(if offsets.start < self.log_start {
+            Kind::Trimmed
+        } else if is_compacted && !overlaps {
+            Kind::Compacted
+        } else {
+            Kind::Missing
+        })
+    }
+}
+
+/// The first readable offset after `range.start`, which is damaged; at most `range.end`. Damage may
+/// span millions of offsets, so the step is doubled and then halved.
+fn end_of_damage(range: Range<i64>, mut is_damaged: impl FnMut(i64) -> bool) -> i64 {
+    let (mut damaged, mut step) = (range.start, 1_i64);
+    let mut readable = loop {
+        let probe = damaged.saturating_add(step);
+        if probe >= range.end || !is_damaged(probe) {
+            break probe.min(range.end);
+        }
+        (damaged, step) = (probe, step.saturating_mul(2));
+    };
+    while readable - damaged > 1 {
+        let middle = damaged + (readable - damaged) / 2;
+        if is_damaged(middle) {
+            damaged = middle;
+        } else {
+            readable = middle;
+        }
+    }
+    readable
+}

@@ -1,0 +1,171 @@
+//! `thalweg cluster verify`: reads every replica of a running cluster, checks each batch against
+//! its checksum, and compares the replicas.
+//!
+//! Knows: how to read from a follower, what retention and compaction may do to one replica.
+//! Must not know: how replicas are stored or replicated. It is an ordinary Kafka client.
+//!
+//! It compares what was committed when it started, so writes that go on change nothing. Begin at
+//! `run`; `compare` decides, `nodes` reads, `report` prints.
+
+mod compare;
+#[cfg(test)]
+mod compare_tests;
+mod nodes;
+mod report;
+
+use clap::Args;
+
+use crate::admin::ResourceKind;
+use crate::wire::ErrorCode;
+use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
+use crate::wire::messages::metadata_request::MetadataRequestTopic;
+use crate::wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use crate::wire::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse, TopicName};
+
+use super::arguments::{Broker, Output};
+use super::byte_count::parse_bytes;
+use super::client::{Client, check, shown, text};
+use super::{Failure, hint, say};
+use compare::{Finding, Kind, Outcome, compare};
+use nodes::{End, Ends, Nodes};
+use report::Report;
+
+/// Flags of `cluster verify`.
+#[derive(Args, Clone, Debug)]
+pub struct Verify {
+    /// Only this topic; may be given several times [default: all, internal ones too].
+    #[arg(long = "topic", value_name = "NAME")]
+    pub topics: Vec<String>,
+    /// The most bytes to read per second, from all nodes together.
+    #[arg(long, value_name = "BYTES", default_value = "50MiB", value_parser = parse_rate)]
+    pub rate: u64,
+    #[command(flatten)]
+    pub broker: Broker,
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match parse_bytes(text)? {
+        0 => Err("the rate must be above 0".to_owned()),
+        rate => Ok(rate),
+    }
+}
+
+pub fn run(options: &Verify) -> Result<u8, Failure> {
+    let mut client = Client::connect(&options.broker.bootstrap_server)?;
+    let metadata = describe(&mut client, &options.topics)?;
+    let mut run = Run {
+        servers: &options.broker.bootstrap_server,
+        client,
+        nodes: Nodes::new(&metadata, options.rate),
+        report: Report::default(),
+    };
+    hint("Reading every replica; --rate sets how fast.");
+    let ends = run.nodes.ends(&metadata.topics);
+    for topic in &metadata.topics {
+        run.verify_topic(topic, &ends)?;
+    }
+    run.report.bytes_read = run.nodes.bytes_read;
+    match options.broker.output {
+        Output::Json => say(run.report.to_json())?,
+        Output::Text => say(&run.report)?,
+    }
+    Ok(run.report.exit_code())
+}
+
+/// The metadata of these topics, or of all if none is named, sorted by name and partition.
+fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
+    let named =
+        |name: &String| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
+    let request = MetadataRequest::default()
+        .with_topics((!topics.is_empty()).then(|| topics.iter().map(named).collect()))
+        .with_allow_auto_topic_creation(false);
+    let (_, mut metadata) = client.call(&request)?;
+    for topic in &mut metadata.topics {
+        // Exit code 1 is kept for replicas that differ.
+        let checked = check(topic.error_code, None, &shown(name_of(topic)));
+        checked.map_err(|failure| match failure.may_pass() {
+            true => failure,
+            false => Failure::usage(failure.message),
+        })?;
+        topic.partitions.sort_by_key(|it| it.partition_index);
+    }
+    metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
+    metadata.topics.dedup_by(|a, b| a.name == b.name);
+    Ok(metadata)
+}
+
+fn name_of(topic: &MetadataResponseTopic) -> &str {
+    topic.name.as_ref().map_or("", |name| name.as_str())
+}
+
+struct Run<'a> {
+    /// `--bootstrap-server`, for a new `client` if its broker has closed the connection.
+    servers: &'a str,
+    client: Client,
+    nodes: Nodes,
+    report: Report,
+}
+
+impl Run<'_> {
+    fn verify_topic(&mut self, topic: &MetadataResponseTopic, ends: &Ends) -> Result<(), Failure> {
+        let name = name_of(topic);
+        let mut is_compacted = self.is_compacted(name)?;
+        for partition in &topic.partitions {
+            let end = ends.of(name, partition.partition_index);
+            let mut outcome = self.verify_partition(topic, partition, end, is_compacted);
+            let differs = outcome.findings.iter().any(|it| it.kind.is_difference());
+            // Compaction may have been turned on since the policy was read.
+            if differs && !is_compacted && self.is_compacted(name)? {
+                is_compacted = true;
+                outcome = self.verify_partition(topic, partition, end, is_compacted);
+            }
+            self.report.add(name, partition, outcome);
+        }
+        Ok(())
+    }
+
+    fn verify_partition(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        partition: &MetadataResponsePartition,
+        end: End,
+        is_compacted: bool,
+    ) -> Outcome {
+        let replicas: Vec<i32> = partition.replica_nodes.iter().map(|id| id.0).collect();
+        let index = partition.partition_index;
+        let mut read = |node, from| self.nodes.read(node, (topic, index), from, end.offset);
+        let mut outcome = compare(&replicas, end.offset, is_compacted, &mut read);
+        let is_deleted = outcome.findings.iter().any(|it| it.kind == Kind::Deleted);
+        if !end.is_from_leader && !is_deleted {
+            outcome.findings.push(Finding {
+                kind: Kind::Unavailable("no leader told where the partition ends".to_owned()),
+                offsets: end.offset..end.offset,
+                nodes: Vec::new(),
+            });
+        }
+        outcome
+    }
+
+    /// True if `cleanup.policy` of the topic includes `compact`.
+    fn is_compacted(&mut self, topic: &str) -> Result<bool, Failure> {
+        if !self.client.is_open() {
+            self.client = Client::connect(self.servers)?;
+        }
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(ResourceKind::Topic as i8)
+            .with_resource_name(text(topic))
+            .with_configuration_keys(Some(vec![text("cleanup.policy")]));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let (_, response) = self.client.call(&request)?;
+        let mut policies = Vec::new();
+        for result in &response.results {
+            // Reading a topic that was deleted meanwhile reports that.
+            if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+                let checked = check(result.error_code, result.error_message.as_deref(), topic);
+                checked.map_err(|failure| Failure::try_again(failure.message))?;
+            }
+            policies.extend(result.configs.iter().filter_map(|it| it.value.as_ref()));
+        }
+        Ok(policies.iter().any(|policy| policy.contains("compact")))
+    }
+}

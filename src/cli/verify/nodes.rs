@@ -1,0 +1,264 @@
+//! Reads from the replica on a given node, at a bounded rate.
+//!
+//! Requests carry Kafka's replica id for debugging, with which a follower answers Fetch and
+//! ListOffsets up to its own high watermark.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::protocol::Request;
+
+use super::compare::{Kind, Read};
+use super::name_of;
+use crate::base::NodeId;
+use crate::cli::client::{Client, address_of, text};
+use crate::wire::ErrorCode;
+use crate::wire::codes::DEBUGGING_REPLICA_ID;
+use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::wire::messages::fetch_response::PartitionData;
+use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::wire::messages::metadata_response::MetadataResponseTopic;
+use crate::wire::messages::{FetchRequest, ListOffsetsRequest, MetadataResponse, TopicName};
+
+/// The newest version of Fetch that has the replica id as a plain field (KIP-903).
+const VERSION_MAX: i16 = 14;
+const FETCH_BYTES_MAX: u64 = 1 << 20;
+/// `timestamp` of ListOffsets.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const PARTITIONS_PER_REQUEST: usize = 10_000;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A follower learns the high watermark a moment after its leader. It is waited for until this long
+/// after the ends were read, which bounds the wait of the whole run.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// A topic and the index of one of its partitions.
+pub type Partition<'a> = (&'a MetadataResponseTopic, i32);
+
+/// The offset up to which a partition is compared: the highest high watermark of its replicas.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct End {
+    pub offset: i64,
+    /// False: the leader did not answer, so more may be committed.
+    pub is_from_leader: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Ends(BTreeMap<(String, i32), End>);
+
+impl Ends {
+    pub fn of(&self, topic: &str, partition: i32) -> End {
+        let end = self.0.get(&(topic.to_owned(), partition));
+        end.copied().unwrap_or_default()
+    }
+}
+
+/// Connections to the nodes, by broker id.
+#[derive(Debug)]
+pub struct Nodes {
+    addresses: BTreeMap<i32, String>,
+    clients: BTreeMap<i32, Client>,
+    /// Why a node cannot be reached. It is not tried again, as each attempt may take seconds.
+    unreachable: BTreeMap<i32, String>,
+    /// Bytes per second.
+    rate: u64,
+    /// When the bytes read so far are within the rate.
+    next_fetch: Instant,
+    catch_up_deadline: Instant,
+    pub bytes_read: u64,
+}
+
+impl Nodes {
+    pub fn new(metadata: &MetadataResponse, rate: u64) -> Self {
+        let brokers = metadata.brokers.iter();
+        let addresses = brokers.map(|it| (it.node_id.0, address_of(it.host.as_str(), it.port)));
+        Self {
+            addresses: addresses.collect(),
+            clients: BTreeMap::new(),
+            unreachable: BTreeMap::new(),
+            rate,
+            next_fetch: Instant::now(),
+            catch_up_deadline: Instant::now(),
+            bytes_read: 0,
+        }
+    }
+
+    /// Asks every replica for its high watermark. A new leader may need a moment to know it.
+    pub fn ends(&mut self, topics: &[MetadataResponseTopic]) -> Ends {
+        let mut hosted: BTreeMap<i32, Vec<(&str, i32)>> = BTreeMap::new();
+        let mut leaders = BTreeMap::new();
+        for topic in topics {
+            for partition in &topic.partitions {
+                let key = (name_of(topic), partition.partition_index);
+                leaders.insert(key, partition.leader_id.0);
+                for node in &partition.replica_nodes {
+                    hosted.entry(node.0).or_default().push(key);
+                }
+            }
+        }
+        let mut ends = Ends::default();
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        for (node, mut partitions) in hosted {
+            let leads = |key: (&str, i32)| leaders.get(&key) == Some(&node);
+            loop {
+                let chunks = partitions.chunks(PARTITIONS_PER_REQUEST);
+                let found = chunks.flat_map(|chunk| self.list_offsets(node, chunk, LATEST));
+                for (topic, index, offset) in found {
+                    let is_leader = leads((&topic, index));
+                    let end = ends.0.entry((topic, index)).or_default();
+                    end.offset = end.offset.max(offset);
+                    end.is_from_leader |= is_leader;
+                }
+                partitions.retain(|it| leads(*it) && !ends.of(it.0, it.1).is_from_leader);
+                let is_hopeless = self.unreachable.contains_key(&node);
+                if partitions.is_empty() || is_hopeless || Instant::now() >= deadline {
+                    break;
+                }
+                std::thread::sleep(RETRY_BACKOFF);
+            }
+        }
+        self.catch_up_deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        ends
+    }
+
+    /// Reads from an offset on. Waits for a replica whose high watermark has not reached `end`.
+    pub fn read(&mut self, node: i32, partition: Partition<'_>, from: i64, end: i64) -> Read {
+        loop {
+            let is_last_attempt = Instant::now() >= self.catch_up_deadline;
+            let data = match self.fetch(node, partition, from) {
+                Ok(data) => data,
+                Err(why) => return Read::Stopped(Kind::Unavailable(why)),
+            };
+            let bytes = data.records.unwrap_or_default();
+            let is_behind = bytes.is_empty() && data.high_watermark <= from && from < end;
+            let why = match ErrorCode::from_i16(data.error_code) {
+                Some(ErrorCode::None) if !is_behind => {
+                    let end = data.high_watermark;
+                    return Read::Records { bytes, end };
+                }
+                Some(ErrorCode::None) => "the replica is behind".to_owned(),
+                Some(ErrorCode::OffsetOutOfRange) => match self.log_start(node, partition) {
+                    Some(start) if start > from => return Read::Trimmed(start),
+                    _ => "the replica is behind".to_owned(),
+                },
+                Some(ErrorCode::CorruptMessage) => return Read::Damaged,
+                // Within the timeout, the node may not have heard of a new topic yet.
+                Some(ErrorCode::UnknownTopicId) if is_last_attempt => {
+                    return Read::Stopped(Kind::Deleted);
+                }
+                Some(ErrorCode::NotLeaderOrFollower) => {
+                    "the node has no such replica, or runs a release that serves only leaders"
+                        .to_owned()
+                }
+                Some(code) => format!("the node answers {code}"),
+                None => format!("the node answers with error {}", data.error_code),
+            };
+            if is_last_attempt {
+                return Read::Stopped(Kind::Unavailable(why));
+            }
+            std::thread::sleep(RETRY_BACKOFF);
+        }
+    }
+
+    fn fetch(
+        &mut self,
+        node: i32,
+        (topic, index): Partition<'_>,
+        from: i64,
+    ) -> Result<PartitionData, String> {
+        // At a low rate, a tenth of a second's worth at a time.
+        let bytes_max = (self.rate / 10).clamp(1, FETCH_BYTES_MAX) as i32;
+        let partition = FetchPartition::default()
+            .with_partition(index)
+            .with_current_leader_epoch(-1)
+            .with_fetch_offset(from)
+            .with_partition_max_bytes(bytes_max);
+        let topic = FetchTopic::default()
+            .with_topic(TopicName(text(name_of(topic))))
+            .with_topic_id(topic.topic_id)
+            .with_partitions(vec![partition]);
+        let request = FetchRequest::default()
+            .with_replica_id(DEBUGGING_REPLICA_ID.into())
+            .with_max_bytes(bytes_max)
+            .with_session_epoch(-1)
+            .with_topics(vec![topic]);
+        std::thread::sleep(self.next_fetch.saturating_duration_since(Instant::now()));
+        let sent = Instant::now();
+        let topics = self.call(node, &request)?.responses.into_iter();
+        let data = topics.flat_map(|topic| topic.partitions).next();
+        let data = data.ok_or("the node's response lacks the partition")?;
+        let bytes = data.records.as_ref().map_or(0, |records| records.len());
+        self.bytes_read += bytes as u64;
+        self.next_fetch = sent + Duration::from_secs_f64(bytes as f64 / self.rate as f64);
+        Ok(data)
+    }
+
+    fn log_start(&mut self, node: i32, (topic, index): Partition<'_>) -> Option<i64> {
+        let found = self.list_offsets(node, &[(name_of(topic), index)], EARLIEST);
+        found.first().map(|(_, _, offset)| *offset)
+    }
+
+    /// Topic, partition and offset of those partitions for which the node has an answer.
+    fn list_offsets(
+        &mut self,
+        node: i32,
+        partitions: &[(&str, i32)],
+        timestamp: i64,
+    ) -> Vec<(String, i32, i64)> {
+        let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| {
+            let partitions = of_topic.iter().map(|(_, index)| {
+                ListOffsetsPartition::default()
+                    .with_partition_index(*index)
+                    .with_current_leader_epoch(-1)
+                    .with_timestamp(timestamp)
+            });
+            ListOffsetsTopic::default()
+                .with_name(TopicName(text(of_topic[0].0)))
+                .with_partitions(partitions.collect())
+        });
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(DEBUGGING_REPLICA_ID.into())
+            .with_topics(topics.collect());
+        let mut found = Vec::new();
+        for topic in self
+            .call(node, &request)
+            .into_iter()
+            .flat_map(|it| it.topics)
+        {
+            let answered = topic.partitions.iter().filter(|it| it.error_code == 0);
+            let name = topic.name.as_str();
+            found.extend(answered.map(|it| (name.to_owned(), it.partition_index, it.offset)));
+        }
+        found
+    }
+
+    /// Sends a request, on a new connection if the node has closed the last one.
+    fn call<R: Request>(&mut self, node: i32, request: &R) -> Result<R::Response, String> {
+        if let Some(why) = self.unreachable.get(&node) {
+            return Err(why.clone());
+        }
+        let client = self.clients.remove(&node).filter(Client::is_open);
+        let answered = client.map_or_else(|| self.connect(node), Ok);
+        let answered = answered.and_then(|mut client| {
+            let answered = client.call_within(request, VERSION_MAX, RESPONSE_TIMEOUT);
+            let (_, response) = answered.map_err(|failure| cause(&failure.message))?;
+            self.clients.insert(node, client);
+            Ok(response)
+        });
+        answered.inspect_err(|why| drop(self.unreachable.insert(node, why.clone())))
+    }
+
+    fn connect(&self, node: i32) -> Result<Client, String> {
+        // A node has a broker id for each shard, and the metadata may list only its first.
+        let first = || NodeId::named_by(node).and_then(|it| self.addresses.get(&it.broker_id()));
+        let address = self.addresses.get(&node).or_else(first);
+        let address = address.ok_or("the node is missing from the cluster")?;
+        Client::connect_told(address).map_err(|failure| cause(&failure.message))
+    }
+}
+
+/// A failure's message without the advice that follows its semicolon.
+fn cause(message: &str) -> String {
+    message.split(';').next().unwrap_or(message).to_owned()
+}

@@ -1,0 +1,160 @@
+//! The findings of all partitions, as text or JSON, and the exit code that follows from them.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+
+use super::compare::{Finding, Kind, Outcome};
+use crate::cli::{FAILED, TRY_AGAIN};
+use crate::wire::messages::metadata_response::MetadataResponsePartition;
+
+/// The text lists this many ranges that were not compared. JSON has all of them.
+const NOT_COMPARED_LINES_MAX: usize = 20;
+
+#[derive(Debug, Default)]
+pub struct Report {
+    partitions: usize,
+    /// Partitions with one replica: only their checksums are verified.
+    unreplicated: usize,
+    batches_compared: u64,
+    pub bytes_read: u64,
+    /// Differences and damage.
+    faults: Vec<Entry>,
+    not_compared: Vec<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    topic: String,
+    partition: i32,
+    finding: Finding,
+}
+
+impl Report {
+    pub fn add(&mut self, topic: &str, partition: &MetadataResponsePartition, outcome: Outcome) {
+        self.partitions += 1;
+        self.unreplicated += usize::from(partition.replica_nodes.len() < 2);
+        self.batches_compared += outcome.batches_compared;
+        for finding in outcome.findings {
+            let list = match finding.kind.is_difference() || finding.kind == Kind::Damaged {
+                true => &mut self.faults,
+                false => &mut self.not_compared,
+            };
+            list.push(Entry {
+                topic: topic.to_owned(),
+                partition: partition.partition_index,
+                finding,
+            });
+        }
+    }
+
+    /// A difference outranks a replica that could not be read: a later run would find it again.
+    pub fn exit_code(&self) -> u8 {
+        if !self.faults.is_empty() {
+            FAILED
+        } else if self.not_compared.iter().any(Entry::is_unavailable) {
+            TRY_AGAIN
+        } else {
+            0
+        }
+    }
+
+    pub fn to_json(&self) -> Value {
+        let list = |entries: &[Entry]| entries.iter().map(Entry::to_json).collect::<Vec<_>>();
+        let result = match self.exit_code() {
+            0 => "equal",
+            FAILED => "different",
+            _ => "incomplete",
+        };
+        json!({
+            "result": result,
+            "partitions": self.partitions,
+            "partitions_with_one_replica": self.unreplicated,
+            "batches_compared": self.batches_compared,
+            "bytes_read": self.bytes_read,
+            "faults": list(&self.faults),
+            "not_compared": list(&self.not_compared),
+        })
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for entry in &self.faults {
+            writeln!(f, "{entry}")?;
+        }
+        let (mut listed, expected): (Vec<&Entry>, Vec<&Entry>) =
+            self.not_compared.iter().partition(|it| it.is_unavailable());
+        listed.extend(expected);
+        for entry in listed.iter().take(NOT_COMPARED_LINES_MAX) {
+            writeln!(f, "not compared: {entry}")?;
+        }
+        if let Some(more @ 1..) = listed.len().checked_sub(NOT_COMPARED_LINES_MAX) {
+            writeln!(f, "not compared: {more} more, which --output json lists")?;
+        }
+        writeln!(
+            f,
+            "partitions: {} ({} with one replica); batches compared: {}; bytes read: {}",
+            self.partitions, self.unreplicated, self.batches_compared, self.bytes_read
+        )?;
+        f.write_str(match self.exit_code() {
+            0 => "The replicas are equal.",
+            FAILED => "Replicas differ or are damaged.",
+            _ => "No difference was found, but not all replicas could be read.",
+        })
+    }
+}
+
+impl Entry {
+    fn is_unavailable(&self) -> bool {
+        matches!(self.finding.kind, Kind::Unavailable(_))
+    }
+
+    /// The kind's name for programs, and what it means.
+    fn describe(&self) -> (&'static str, &str) {
+        match &self.finding.kind {
+            Kind::Different => ("different", "the records differ"),
+            Kind::Missing => ("missing", "records that another replica has are missing"),
+            Kind::Damaged => ("damaged", "the records are damaged"),
+            Kind::Trimmed => ("trimmed", "already deleted here"),
+            Kind::Compacted => ("compacted", "some records are already compacted away here"),
+            Kind::Deleted => ("deleted", "the topic was deleted"),
+            Kind::Unavailable(why) => ("unavailable", why),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let Finding { offsets, nodes, .. } = &self.finding;
+        let (kind, reason) = self.describe();
+        let mut entry = json!({
+            "kind": kind,
+            "topic": self.topic,
+            "partition": self.partition,
+            "start_offset": offsets.start,
+            "end_offset": offsets.end,
+            "nodes": nodes.concat(),
+            "reason": reason,
+        });
+        if self.finding.kind == Kind::Different {
+            entry["groups"] = json!(nodes);
+        }
+        entry
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Finding { offsets, nodes, .. } = &self.finding;
+        write!(f, "{} partition {}", self.topic, self.partition)?;
+        if !offsets.is_empty() {
+            write!(f, ", offsets {} to {}", offsets.start, offsets.end - 1)?;
+        }
+        for (place, group) in nodes.iter().enumerate() {
+            let before = if place == 0 { "," } else { " against" };
+            let noun = if group.len() == 1 { "node" } else { "nodes" };
+            let ids: Vec<String> = group.iter().map(i32::to_string).collect();
+            write!(f, "{before} {noun} {}", ids.join(" "))?;
+        }
+        write!(f, ": {}", self.describe().1)
+    }
+}

@@ -1,0 +1,196 @@
+//! `thalweg cluster verify` against three real nodes.
+
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use super::cluster::Nodes;
+use super::support::wait_for;
+
+/// The generator polynomial of CRC-32C. Adding it to any bytes leaves their checksum as it is.
+const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+
+fn cluster(name: &str, topics: &[&str]) -> Nodes {
+    let nodes = Nodes::start(name);
+    nodes.await_whole();
+    for topic in topics {
+        let created = nodes.try_to(&format!("topic create {topic}"), "");
+        created.expect("the topic is created");
+    }
+    nodes.await_whole();
+    nodes
+}
+
+fn produce(nodes: &Nodes, arguments: &str, lines: &str) {
+    let produced = nodes.try_to(&format!("produce {arguments}"), lines);
+    produced.expect("the records are acknowledged");
+}
+
+/// The exit code and the output.
+fn verify(nodes: &Nodes, flags: &[&str]) -> (i32, String) {
+    let servers = nodes.ports[0].map(|port| format!("127.0.0.1:{port}"));
+    let output = Command::new(env!("CARGO_BIN_EXE_thalweg"))
+        .args([
+            "cluster",
+            "verify",
+            "--bootstrap-server",
+            &servers.join(","),
+        ])
+        .args(flags)
+        .output()
+        .expect("it starts");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    (output.status.code().expect("it exits"), text)
+}
+
+fn verify_json(nodes: &Nodes, flags: &[&str]) -> (i32, Value) {
+    let (code, text) = verify(nodes, &[flags, &["--output", "json"]].concat());
+    let report = serde_json::from_str(&text);
+    (code, report.unwrap_or_else(|_| panic!("no JSON: {text}")))
+}
+
+/// Waits until a run has read every replica: leaders may still be moving.
+fn complete_report(nodes: &Nodes, flags: &[&str]) -> (i32, Value) {
+    wait_for("a complete run", || {
+        Some(verify_json(nodes, flags)).filter(|(code, _)| *code != 75)
+    })
+}
+
+/// Adds `mask` to the record with this value, on the disk of a stopped node.
+fn alter(nodes: &Nodes, node: usize, value: &str, mask: &[u8]) {
+    let shards = std::fs::read_dir(nodes.data(node)).expect("a directory");
+    let files = shards.flat_map(|it| std::fs::read_dir(it.expect("an entry").path()));
+    for file in files.flatten() {
+        let path = file.expect("an entry").path();
+        let bytes = std::fs::read(&path).unwrap_or_default();
+        if let Some(at) = bytes
+            .windows(value.len())
+            .position(|it| it == value.as_bytes())
+        {
+            let altered: Vec<u8> = bytes[at..].iter().zip(mask).map(|(a, b)| a ^ b).collect();
+            let file = std::fs::File::options().write(true).open(path);
+            let written = file.and_then(|file| file.write_all_at(&altered, at as u64));
+            return written.expect("it is written");
+        }
+    }
+    panic!("node {node} does not have {value}");
+}
+
+#[test]
+fn a_replica_that_differs_is_named_and_one_that_is_down_has_another_exit_code() {
+    let mut nodes = cluster("verify-differs", &["orders --partitions 1", "other"]);
+    for lines in ["first\n", "second-record\n", "third\n"] {
+        produce(&nodes, "orders", lines);
+    }
+    let (code, report) = complete_report(&nodes, &[]);
+    assert_eq!((code, &report["batches_compared"]), (0, &json!(3)));
+
+    nodes.stop(2);
+    let (code, report) = verify_json(&nodes, &["--topic", "orders"]);
+    assert_eq!((code, &report["faults"]), (75, &json!([])), "{report}");
+    assert_eq!(report["not_compared"][0]["nodes"], json!([3000]));
+
+    alter(&nodes, 2, "second-record", &POLYNOMIAL);
+    nodes.begin(2);
+    nodes.await_whole();
+
+    let (code, report) = complete_report(&nodes, &[]);
+    let fault = json!({
+        "kind": "different", "topic": "orders", "partition": 0, "start_offset": 1, "end_offset": 2,
+        "nodes": [1000, 2000, 3000], "groups": [[1000, 2000], [3000]],
+        "reason": "the records differ",
+    });
+    assert_eq!((code, &report["faults"]), (1, &json!([fault])));
+    let line = "orders partition 0, offsets 1 to 1, nodes 1000 2000 against node 3000: the records";
+    let (_, text) = verify(&nodes, &[]);
+    assert!(text.contains(line), "{text}");
+    assert_eq!(complete_report(&nodes, &["--topic", "other"]).0, 0);
+    assert_eq!(verify(&nodes, &["--topic", "unknown"]).0, 2);
+    assert_eq!(verify(&nodes, &["--rate", "0"]).0, 2);
+}
+
+#[test]
+fn damage_that_no_other_replica_can_repair_is_named_with_its_offsets() {
+    let mut nodes = cluster("verify-damage", &[]);
+    let created = nodes.try_to(
+        "topic create lone --partitions 1 --replication-factor 1",
+        "",
+    );
+    created.expect("the topic is created");
+    for lines in ["first\n", "second-record\nin\none\n", "last\n"] {
+        produce(&nodes, "lone", lines);
+    }
+    let described = nodes.try_to("cluster status --output json", "");
+    let status: Value = serde_json::from_str(&described.expect("a status")).expect("JSON");
+    let mut all = status["nodes"].as_array().expect("a list").iter();
+    let node = all.position(|it| it["replicas"] == 1).expect("one has it");
+
+    nodes.stop(node);
+    alter(&nodes, node, "second-record", &[1]);
+    nodes.begin(node);
+
+    let (code, report) = complete_report(&nodes, &[]);
+    let fault = json!({
+        "kind": "damaged", "topic": "lone", "partition": 0, "start_offset": 1, "end_offset": 4,
+        "nodes": [1000 * (node + 1)], "reason": "the records are damaged",
+    });
+    assert_eq!((code, &report["faults"]), (1, &json!([fault])));
+}
+
+#[test]
+fn writes_retention_and_compaction_raise_no_alarm_and_the_rate_is_kept() {
+    let nodes = cluster(
+        "verify-load",
+        &[
+            "latest --partitions 2 --config cleanup.policy=compact --config segment.ms=1000 \
+             --config min.cleanable.dirty.ratio=0.01",
+            "brief --partitions 2 --config retention.ms=1000 --config segment.ms=1000",
+            "still --partitions 1",
+        ],
+    );
+    let lines = (0..300).map(|number| format!("key{}:{number}\n", number % 7));
+    let lines: String = lines.collect();
+    (0..10).for_each(|_| produce(&nodes, "still", &lines));
+    let consumed = nodes.try_to("consume still --group g --from-beginning --until-end", "");
+    consumed.expect("offsets are committed");
+    let first_of = |topic: &str| {
+        let read = nodes.run(&format!("consume {topic} --from-beginning --until-end"), "");
+        read.is_some_and(|read| read.lines().any(|line| line == "oldest"))
+    };
+    produce(&nodes, "latest --key-separator :", "key0:oldest\n");
+    produce(&nodes, "brief", "oldest\n");
+
+    let is_done = AtomicBool::new(false);
+    let reports = std::thread::scope(|scope| {
+        let began = Instant::now();
+        let (nodes, lines, is_done) = (&nodes, &lines, &is_done);
+        scope.spawn(move || {
+            while !is_done.load(Ordering::Relaxed) && began.elapsed() < super::support::PATIENCE {
+                produce(nodes, "latest --key-separator :", lines);
+                produce(nodes, "brief", lines);
+            }
+        });
+        let mut reports = Vec::new();
+        wait_for("retention and compaction", || {
+            let have_run = !first_of("latest") && !first_of("brief");
+            reports.push(complete_report(nodes, &[]));
+            have_run.then_some(())
+        });
+        is_done.store(true, Ordering::Relaxed);
+        reports
+    });
+
+    for (code, report) in &reports {
+        assert_eq!(*code, 0, "{report}");
+        assert!(report["partitions"].as_u64() > Some(5), "{report}");
+    }
+    let began = Instant::now();
+    let (_, report) = complete_report(&nodes, &["--topic", "still", "--rate", "100KiB"]);
+    let bytes = report["bytes_read"].as_f64().expect("a number");
+    // Nothing waits after the last fetch, which takes at most a tenth of the rate.
+    assert!(bytes > 100_000.0, "{report}");
+    assert!(began.elapsed().as_secs_f64() >= bytes / 102_400.0 - 0.1);
+}
