@@ -349,6 +349,7 @@ impl Shard {
     /// Shard 0 of one of several nodes, which was away for so long that the others have sent all of
     /// the metadata, and not what has changed.
     fn metadata_replaced(&mut self) {
+        tracing::info!("the metadata was replaced by a snapshot, as this node was far behind");
         self.metadata.changes = Unapplied::default();
         if !self.adopt_metadata() {
             return;

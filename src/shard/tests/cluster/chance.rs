@@ -38,7 +38,7 @@ pub const FULL: DiskFaults = DiskFaults {
     ..DiskFaults::NONE
 };
 /// Most answers take longer than the 1.5 s that a disk is given; all come within the run.
-const HANGS: DiskFaults = DiskFaults {
+pub const HANGS: DiskFaults = DiskFaults {
     latency_max: Span::seconds(6),
     ..DiskFaults::NONE
 };

@@ -26,6 +26,7 @@ mod passing;
 mod placing;
 mod planted;
 mod raising;
+mod random;
 mod replicas;
 mod scripted;
 mod shares;

@@ -18,7 +18,7 @@ const TOPIC: &str = "a-topic";
 const PARTITIONS: i32 = 2;
 
 /// Partitions of a topic are to be on these brokers.
-fn moves(topic: &str, lists: &[(i32, &[i32])]) -> AlterPartitionReassignmentsRequest {
+pub fn moves(topic: &str, lists: &[(i32, &[i32])]) -> AlterPartitionReassignmentsRequest {
     let partitions = lists.iter().map(|(index, brokers)| {
         ReassignablePartition::default()
             .with_partition_index(*index)

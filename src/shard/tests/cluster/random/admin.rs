@@ -1,0 +1,269 @@
+//! An administrator who changes topics and configs while the cluster is under load.
+
+use kafka_protocol::protocol::Request;
+
+use super::super::clients::{Answer, Line};
+use super::super::raising::moves;
+use super::ledger::PartitionId;
+use super::scenario::pick;
+use super::sim::Sim;
+use crate::base::NodeId;
+use crate::cluster::MINIMUM;
+use crate::shard::tests::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
+use crate::shard::tests::{creation, name};
+use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
+use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use crate::wire::messages::delete_topics_request::DeleteTopicState;
+use crate::wire::messages::*;
+
+/// The topic that groups read. It keeps its partitions and all of its records.
+pub const FIRST_TOPIC: &str = "t";
+/// The one topic that is deleted and created again.
+const TEMPORARY_TOPIC: &str = "temporary";
+/// No topics or partitions are added beyond this, to keep a run short.
+const PARTITIONS_MAX: usize = 12;
+/// A request is given up after this many failures.
+const ATTEMPTS_MAX: u32 = 20;
+
+pub fn is_permanent(topic: &str) -> bool {
+    topic != TEMPORARY_TOPIC
+}
+
+#[derive(Debug)]
+enum Operation {
+    Config(IncrementalAlterConfigsRequest),
+    CreateTopic(CreateTopicsRequest),
+    DeleteTopic(DeleteTopicsRequest),
+    AddPartitions(CreatePartitionsRequest),
+    AddReplicas(AlterPartitionReassignmentsRequest),
+    DeleteRecords(PartitionId, i64),
+    ElectLeaders,
+}
+
+pub struct Admin {
+    line: Line,
+    /// What is being done, and the event that its success counts as.
+    operation: Option<(&'static str, Operation)>,
+    attempts: u32,
+    topics_created: usize,
+}
+
+/// A request for a topic with a random size, replication factor, minimum and cleanup policy.
+pub fn draw_topic(sim: &mut Sim, topic: &str) -> CreateTopicsRequest {
+    let factor = sim.scenario.factor(&mut sim.random);
+    let minimum = (1 + sim.random.below(factor as u64)).to_string();
+    let mut configs = Vec::new();
+    if sim.random.one_in(2) {
+        configs.push((MINIMUM, minimum.as_str()));
+    }
+    if topic == FIRST_TOPIC {
+        configs.push(("max.message.bytes", "20000000"));
+    } else if sim.random.one_in(3) {
+        let policy = pick(&mut sim.random, &["compact", "compact,delete"]);
+        configs.extend([("cleanup.policy", policy), ("max.compaction.lag.ms", "500")]);
+    }
+    let mut request = creation(topic, 1 + sim.random.below(3) as i32, &configs);
+    request.topics[0].replication_factor = factor;
+    request.with_timeout_ms(2_000)
+}
+
+impl Admin {
+    pub fn new(sim: &mut Sim) -> Self {
+        Self {
+            line: sim.line(),
+            operation: None,
+            attempts: 0,
+            topics_created: 0,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.operation.is_none()
+    }
+
+    pub fn step(&mut self, sim: &mut Sim, may_begin: bool) {
+        if self.operation.is_none() && may_begin && sim.random.one_in(40) {
+            (self.operation, self.attempts) = (self.draw(sim), 0);
+        }
+        let Some((event, operation)) = self.operation.take() else {
+            return;
+        };
+        let result = self.send(sim, &operation);
+        if result == Some(0) {
+            sim.event(event, describe(sim, &operation));
+            if let Operation::DeleteRecords(id, offset) = operation {
+                let partition = sim.ledger.partitions.get_mut(&id).expect("it is known");
+                partition.deletion_confirmed = partition.deletion_confirmed.max(offset);
+            }
+        }
+        if result.is_some() {
+            self.line.give_up(&mut sim.cluster);
+            self.attempts += 1;
+        }
+        // Only a DeleteRecords is retried: the cluster may be right to refuse any other request.
+        let is_retried = matches!(operation, Operation::DeleteRecords(..));
+        if result.is_none_or(|code| code != 0 && is_retried && self.attempts < ATTEMPTS_MAX) {
+            self.operation = Some((event, operation));
+        }
+    }
+
+    fn draw(&mut self, sim: &mut Sim) -> Option<(&'static str, Operation)> {
+        let live = sim.ledger.live();
+        let id = pick(&mut sim.random, &live);
+        let topic = sim.ledger.partitions[&id].topic.clone();
+        let minimum = (1 + sim.random.below(sim.cluster.nodes.min(4) as u64)).to_string();
+        let edit = |kind, name: &str, edit| Operation::Config(edit_of(kind, name, &[edit]));
+        let set_minimum = match sim.random.below(4) {
+            0 => (MINIMUM, DELETE, None),
+            _ => (MINIMUM, SET, Some(minimum.as_str())),
+        };
+        let retention = (1_000_000_000 + sim.random.below(1_000)).to_string();
+        let set_retention = ("log.retention.ms", SET, Some(retention.as_str()));
+        let has_room = live.len() < PARTITIONS_MAX;
+        Some(match sim.random.below(13) {
+            0..=2 => (
+                "admin: topic minimum changed",
+                edit(TOPIC, &topic, set_minimum),
+            ),
+            3 => (
+                "admin: cluster minimum changed",
+                edit(BROKER, "", set_minimum),
+            ),
+            4 => (
+                "admin: cluster retention changed",
+                edit(BROKER, "", set_retention),
+            ),
+            5 if has_room => {
+                self.topics_created += 1;
+                let request = draw_topic(sim, &format!("later-{}", self.topics_created));
+                ("admin: topic created", Operation::CreateTopic(request))
+            }
+            6 | 7 => delete_or_create(sim),
+            8 if has_room && topic != FIRST_TOPIC => {
+                let count = sim.metadata.topic_by_id(id.topic)?.partition_count() as i32;
+                let more = CreatePartitionsTopic::default()
+                    .with_name(name(&topic))
+                    .with_count(count + 1)
+                    .with_assignments(None);
+                let request = CreatePartitionsRequest::default().with_topics(vec![more]);
+                ("admin: partitions added", Operation::AddPartitions(request))
+            }
+            9 => ("admin: replicas added", add_replica(sim, id)?),
+            10 | 11 if topic != FIRST_TOPIC => ("admin: records deleted", delete_records(sim, id)?),
+            12 => ("admin: preferred leaders elected", Operation::ElectLeaders),
+            _ => return None,
+        })
+    }
+
+    /// Returns the error code once the request has ended, -1 if there was no response.
+    fn send(&mut self, sim: &mut Sim, operation: &Operation) -> Option<i16> {
+        match operation {
+            Operation::Config(it) => self.ask(sim, it, 1, |it| it.responses[0].error_code),
+            Operation::CreateTopic(it) => self.ask(sim, it, 7, |it| it.topics[0].error_code),
+            Operation::DeleteTopic(it) => self.ask(sim, it, 6, |it| it.responses[0].error_code),
+            Operation::AddPartitions(it) => self.ask(sim, it, 3, |it| it.results[0].error_code),
+            Operation::AddReplicas(it) => self.ask(sim, it, 1, |it| {
+                let topic = it.responses.first();
+                topic.map_or(it.error_code, |it| it.partitions[0].error_code)
+            }),
+            Operation::ElectLeaders => {
+                let request = ElectLeadersRequest::default().with_topic_partitions(None);
+                self.ask(sim, &request, 2, |it| it.error_code)
+            }
+            Operation::DeleteRecords(id, offset) => {
+                if !self.line.waits() {
+                    let leader = sim.place(*id).and_then(|it| sim.metadata.leader_of(it));
+                    self.line.node = leader.map(|(node, _)| usize::from(node.0));
+                }
+                let partition = DeleteRecordsPartition::default()
+                    .with_partition_index(id.index)
+                    .with_offset(*offset);
+                let topic = DeleteRecordsTopic::default()
+                    .with_name(name(&sim.ledger.partitions[id].topic))
+                    .with_partitions(vec![partition]);
+                // A short timeout leads to retries of deletions that are not replicated yet.
+                let request = DeleteRecordsRequest::default()
+                    .with_topics(vec![topic])
+                    .with_timeout_ms(100);
+                self.ask(sim, &request, 2, |it| it.topics[0].partitions[0].error_code)
+            }
+        }
+    }
+
+    fn ask<R: Request + Clone>(
+        &mut self,
+        sim: &mut Sim,
+        request: &R,
+        version: i16,
+        code: fn(&R::Response) -> i16,
+    ) -> Option<i16> {
+        match self.line.ask(&mut sim.cluster, || request.clone(), version) {
+            Answer::None => None,
+            Answer::Failed => Some(-1),
+            Answer::Came(response) => Some(code(&response)),
+        }
+    }
+}
+
+fn delete_or_create(sim: &mut Sim) -> (&'static str, Operation) {
+    let partitions = sim.ledger.partitions.values_mut();
+    let mut own: Vec<_> = partitions.filter(|it| !is_permanent(&it.topic)).collect();
+    let Some(topic) = sim.metadata.topic(TEMPORARY_TOPIC) else {
+        let events = ["admin: topic created again", "admin: topic created"];
+        let event = events[usize::from(own.is_empty())];
+        return (
+            event,
+            Operation::CreateTopic(draw_topic(sim, TEMPORARY_TOPIC)),
+        );
+    };
+    own.iter_mut().for_each(|it| it.may_be_deleted = true);
+    let topic = DeleteTopicState::default()
+        .with_name(None)
+        .with_topic_id(topic.id);
+    let request = DeleteTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(2_000);
+    ("admin: topic deleted", Operation::DeleteTopic(request))
+}
+
+fn add_replica(sim: &mut Sim, id: PartitionId) -> Option<Operation> {
+    let mut nodes = sim.set(id).map_or(vec![NodeId(0)], |set| set.nodes.clone());
+    let node = NodeId(sim.random.below(sim.cluster.nodes as u64) as u16);
+    if nodes.contains(&node) || nodes.len() >= 5 {
+        return None;
+    }
+    nodes.push(node);
+    let brokers: Vec<i32> = nodes.iter().map(|node| node.broker_id()).collect();
+    let topic = &sim.ledger.partitions[&id].topic;
+    Some(Operation::AddReplicas(moves(
+        topic,
+        &[(id.index, &brokers)],
+    )))
+}
+
+/// Deletes up to the newest acknowledged record, or up to an earlier one.
+fn delete_records(sim: &mut Sim, id: PartitionId) -> Option<Operation> {
+    let partition = sim.ledger.partitions.get_mut(&id)?;
+    let end = *partition.records.last_key_value()?.0 + 1;
+    // The request names its topic, and a late one would hit the next topic of that name.
+    if !is_permanent(&partition.topic) {
+        return None;
+    }
+    let offset = (end - pick(&mut sim.random, &[0, 0, 3, 20])).max(0);
+    partition.deletion_requested = partition.deletion_requested.max(offset);
+    Some(Operation::DeleteRecords(id, offset))
+}
+
+fn describe(sim: &Sim, operation: &Operation) -> String {
+    match operation {
+        Operation::Config(request) => {
+            let resource = &request.resources[0];
+            format!("{} {:?}", resource.resource_name, resource.configs[0].value)
+        }
+        Operation::CreateTopic(request) => request.topics[0].name.to_string(),
+        Operation::AddPartitions(request) => request.topics[0].name.to_string(),
+        Operation::AddReplicas(request) => format!("{:?}", request.topics[0]),
+        Operation::DeleteRecords(id, offset) => format!("{} {offset}", sim.ledger.name(*id)),
+        Operation::DeleteTopic(_) | Operation::ElectLeaders => String::new(),
+    }
+}

@@ -1,0 +1,311 @@
+//! The checks at the end of a run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::admin::FIRST_TOPIC;
+use super::consumer::Consumer;
+use super::ledger::{PartitionId, RecordId, Transaction, key_of};
+use super::run::Run;
+use super::scenario::DiskLoss;
+use super::sim::Sim;
+use crate::base::Span;
+use crate::cluster::MINIMUM;
+use crate::shard::tests::configs::{TOPIC, describe_of};
+use crate::shard::tests::{name, text};
+use crate::wire::messages::*;
+
+/// After this time without new faults, every node that is down has been fenced.
+const SETTLING: Span = Span::seconds(7);
+
+impl Run {
+    /// The cluster is healthy.
+    pub fn check_all(&mut self) -> Option<()> {
+        let before = self.progress();
+        self.until("a client does not go on", |run| {
+            let now = run.progress();
+            before
+                .iter()
+                .all(|(it, count)| now.get(it).is_none_or(|now| now > count))
+        })?;
+        self.check_assignments();
+        self.is_writing = false;
+        self.until("a client does not finish", |run| {
+            let mut senders = run.producers.iter().flat_map(|it| &it.senders);
+            senders.all(|it| it.queued() == 0) && run.transactors.iter().all(|it| it.is_idle())
+        })?;
+        self.check_minimums();
+        let ids: BTreeSet<_> = self.producers.iter().map(|it| it.id()).collect();
+        assert_eq!(
+            ids.len(),
+            self.producers.len(),
+            "a producer id was given twice"
+        );
+        let sim = &mut self.sim;
+        let live = sim.ledger.live().into_iter();
+        self.consumers = live.map(|id| Consumer::new(sim, id, true)).collect();
+        self.until(
+            "a transaction stays open, or records cannot be read",
+            |run| run.consumers.iter().all(|it| it.is_at_end),
+        )?;
+        let mut read = BTreeSet::new();
+        for consumer in std::mem::take(&mut self.consumers) {
+            check_order(&mut self.sim, &consumer);
+            read.extend(consumer.read.iter().map(|(_, record)| *record));
+        }
+        check_nothing_is_lost(&mut self.sim, &read);
+        self.until("the cluster does not heal", |run| run.sim.is_healthy())?;
+        self.check_replicas();
+        Some(())
+    }
+
+    fn check_replicas(&mut self) {
+        let sim = &mut self.sim;
+        for node in 0..sim.cluster.nodes {
+            for shard in sim.cluster.shards(node) {
+                let machine = sim.cluster.net.world(node).machine(shard);
+                let truncated = machine.map_or(0, |it| it.owner.partitions.truncated);
+                sim.tally.add("event: records truncated", truncated);
+            }
+        }
+        let has_damage = matches!(
+            sim.scenario.disk_loss,
+            DiskLoss::RecordBits | DiskLoss::AnyBits { .. }
+        );
+        if sim.cluster.nodes > 1 && !has_damage {
+            sim.cluster.check_replicas();
+        }
+    }
+
+    /// For each client, a count that rises while it works.
+    fn progress(&self) -> BTreeMap<String, usize> {
+        let mut all = BTreeMap::new();
+        for (number, producer) in self.producers.iter().enumerate() {
+            for sender in &producer.senders {
+                let name = self.sim.ledger.name(sender.partition);
+                all.insert(format!("producer {number} of {name}"), sender.acknowledged);
+            }
+        }
+        for consumer in &self.consumers {
+            let name = self.sim.ledger.name(consumer.partition);
+            all.insert(format!("consumer of {name}"), consumer.read.len());
+        }
+        for (number, transactor) in self.transactors.iter().enumerate() {
+            all.insert(format!("transactor {number}"), transactor.committed);
+        }
+        if let Some(groups) = &self.groups {
+            let counts = [
+                ("committer", groups.committer.acked as usize),
+                ("consumer group", groups.owners.acked()),
+                ("classic group", groups.classic.synced),
+                ("streams group", groups.streams.heartbeats),
+                ("share group", groups.share.accepted.len()),
+            ];
+            all.extend(counts.map(|(name, count)| (name.to_owned(), count)));
+        }
+        all
+    }
+
+    /// Names the clients that make no progress within the next five seconds.
+    pub fn stalled(&mut self) -> String {
+        let before = self.progress();
+        self.pass(Span::seconds(5));
+        let mut after = self.progress();
+        after.retain(|client, count| self.is_writing && before.get(client) == Some(count));
+        let behind = self.consumers.iter().filter(|it| !it.is_at_end);
+        let behind = behind.map(|it| (self.sim.ledger.name(it.partition), it.last_error));
+        let behind: Vec<_> = behind.collect();
+        format!("stalled: {:?}; not at the end: {behind:?}", after.keys())
+    }
+
+    /// What `thalweg cluster status` derives from Metadata and DescribeConfigs must agree with what
+    /// producers experience. Some nodes may be down.
+    pub fn check_status(&mut self) {
+        self.pass(SETTLING);
+        let Some(before) = self.writable_by_status() else {
+            return;
+        };
+        // Acknowledgements that were on their way are not counted.
+        self.pass(Span::millis(100));
+        let counts = self.progress();
+        self.pass(Span::seconds(4));
+        let now = self.progress();
+        if self.writable_by_status().as_ref() != Some(&before) {
+            return;
+        }
+        for (name, is_writable) in before {
+            let producer = format!("producer 0 of {name}");
+            let Some(count) = counts.get(&producer) else {
+                continue;
+            };
+            self.sim.tally.hit("check: status against writes");
+            if is_writable != (now[&producer] > *count) {
+                let detail = format!("{name}: status says writable: {is_writable}");
+                self.sim
+                    .violate("the status disagrees with what can be written", detail);
+            }
+        }
+    }
+
+    /// None: the metadata has no leader, which the status reports instead.
+    fn writable_by_status(&mut self) -> Option<BTreeMap<String, bool>> {
+        let sim = &mut self.sim;
+        let node = (0..sim.cluster.nodes).find(|node| {
+            let machine = sim
+                .cluster
+                .net
+                .world(*node)
+                .machine(crate::base::ShardId::ZERO);
+            let leader = machine.and_then(|it| it.metadata.quorum.leader);
+            leader.is_some_and(|leader| usize::from(leader.0) == *node)
+        })?;
+        self.producers[0].id()?;
+        let request = MetadataRequest::default().with_topics(None);
+        let response = sim
+            .cluster
+            .ask_within(Span::seconds(1), node, &request, 12)?;
+        let mut writable = BTreeMap::new();
+        for topic in response.topics.iter().filter(|it| !it.is_internal) {
+            let name = topic.name.as_ref()?.as_str();
+            let minimum = described_minimum(sim, node, name)?;
+            for it in &topic.partitions {
+                let has_minimum = it.isr_nodes.len() >= minimum.min(it.replica_nodes.len());
+                // The status takes the minimum of a reassignment from another request.
+                let place = sim.metadata.partition(name, it.partition_index as u32)?;
+                let set = place.set.and_then(|set| sim.metadata.set(set));
+                if set.is_none_or(|set| set.joining.is_none()) {
+                    let name = format!("{name}-{}", it.partition_index);
+                    writable.insert(name, it.leader_id.0 >= 0 && has_minimum);
+                }
+            }
+        }
+        Some(writable)
+    }
+
+    /// The `min.insync.replicas` that is described for a topic is the one in force.
+    fn check_minimums(&mut self) {
+        let sim = &mut self.sim;
+        for id in sim.ledger.live() {
+            let topic = sim.ledger.partitions[&id].topic.clone();
+            let (Some(set), Some(described)) = (sim.set(id), described_minimum(sim, 0, &topic))
+            else {
+                continue;
+            };
+            if usize::from(set.kind.min_in_sync) != described.min(set.nodes.len()) {
+                let detail = format!("{topic}: {described}, {set:?}");
+                sim.violate("the described minimum is not in force", detail);
+            }
+        }
+    }
+
+    /// A new consumer group gets all partitions of all topics, whichever node coordinates it.
+    fn check_assignments(&mut self) {
+        let live = self.sim.ledger.live();
+        let topics = live.iter().map(|id| &self.sim.ledger.partitions[id].topic);
+        let topics: BTreeSet<String> = topics.cloned().chain([FIRST_TOPIC.to_owned()]).collect();
+        for number in 0..6 {
+            let (group, mut line) = (format!("last-{number}"), self.sim.line());
+            let request = ConsumerGroupHeartbeatRequest::default()
+                .with_group_id(GroupId(text(&group)))
+                .with_member_id(text("a"))
+                .with_rebalance_timeout_ms(60_000)
+                .with_subscribed_topic_names(Some(topics.iter().map(|it| name(it)).collect()))
+                .with_topic_partitions(Some(Vec::new()));
+            self.until("a group is not assigned all partitions", |run| {
+                let cluster = &mut run.sim.cluster;
+                if line.node.is_none() {
+                    line.find_coordinator(cluster, &group, 0);
+                    return false;
+                }
+                let answer = line.ask(cluster, || request.clone(), 1);
+                let super::super::clients::Answer::Came(response) = answer else {
+                    return false;
+                };
+                line.give_up(cluster);
+                let topics = response
+                    .assignment
+                    .iter()
+                    .flat_map(|it| &it.topic_partitions);
+                topics.map(|it| it.partitions.len()).sum::<usize>() >= live.len()
+            });
+        }
+    }
+}
+
+fn described_minimum(sim: &mut Sim, node: usize, topic: &str) -> Option<usize> {
+    let request = describe_of(TOPIC, topic, Some(&[MINIMUM]));
+    let response = sim
+        .cluster
+        .ask_within(Span::seconds(1), node, &request, 4)?;
+    response.results[0]
+        .configs
+        .first()?
+        .value
+        .as_ref()?
+        .parse()
+        .ok()
+}
+
+/// Each producer's records are in the log once, in the order in which they were sent.
+fn check_order(sim: &mut Sim, consumer: &Consumer) {
+    let name = sim.ledger.name(consumer.partition);
+    let mut offsets = BTreeMap::new();
+    let mut last = BTreeMap::new();
+    // Every record that was ever seen counts, also one that is deleted or compacted by now.
+    for (offset, record) in sim.ledger.partitions[&consumer.partition].records.clone() {
+        let detail = || format!("{name}: record {record} at {offset}");
+        let own = &sim.ledger.records[record];
+        assert_eq!(own.partition, consumer.partition, "{}", detail());
+        // A batch of an aborted transaction may arrive late.
+        let is_aborted = |it: usize| sim.ledger.transactions[it] == Transaction::NotCommitted;
+        if offsets.insert(record, offset).is_some() {
+            sim.violate("a record is written twice", detail());
+        } else if !own.transaction.is_some_and(is_aborted)
+            && last.insert(own.producer, record) > Some(record)
+        {
+            sim.violate("records are out of order", detail());
+        }
+    }
+}
+
+/// Every acknowledged record was read, unless it was aborted, deleted or compacted. A transaction
+/// whose commit got no answer is there as a whole, or not at all.
+fn check_nothing_is_lost(sim: &mut Sim, read: &BTreeSet<RecordId>) {
+    let records = sim.ledger.records.clone();
+    let visible = read.iter().filter_map(|it| records[*it].transaction);
+    let visible: BTreeSet<usize> = visible.collect();
+    let mut newest = BTreeMap::<(PartitionId, u8), i64>::new();
+    for (id, partition) in &sim.ledger.partitions {
+        let all = partition.records.iter().filter(|(_, it)| read.contains(it));
+        newest.extend(all.map(|(offset, record)| ((*id, key_of(*record)), *offset)));
+    }
+    for (id, record) in records
+        .iter()
+        .enumerate()
+        .filter(|it| !read.contains(&it.0))
+    {
+        let partition = &sim.ledger.partitions[&record.partition];
+        let is_committed = |it: usize| {
+            sim.ledger.transactions[it] == Transaction::Committed || visible.contains(&it)
+        };
+        let Some(offset) = record.acknowledged else {
+            continue;
+        };
+        if partition.may_be_deleted
+            || offset < partition.deletion_requested
+            || !record.transaction.is_none_or(is_committed)
+        {
+            continue;
+        }
+        let newest = newest.get(&(record.partition, key_of(id)));
+        if partition.is_compacted && newest.is_some_and(|newest| *newest > offset) {
+            sim.tally.hit("event: record compacted away");
+            continue;
+        }
+        let name = sim.ledger.name(record.partition);
+        let detail = format!(
+            "{name}: record {id} at {offset}, of {:?}",
+            record.transaction
+        );
+        sim.violate("an acknowledged record is lost", detail);
+    }
+}

@@ -1,0 +1,146 @@
+//! A consumer of one partition, and the checks of everything that a fetch tells it.
+
+use std::collections::BTreeSet;
+
+use super::super::clients::{Answer, Line};
+use super::ledger::{PartitionId, RecordId, Transaction, record_in};
+use super::sim::{Leader, Sim};
+use crate::base::Span;
+use crate::shard::tests::fetch_of;
+use crate::wire::batch::{BatchHeader, Marker, records};
+use crate::wire::messages::FetchRequest;
+use crate::wire::messages::fetch_response::PartitionData;
+
+pub const UNCOMMITTED_READ: &str = "an aborted or open transaction was read as committed";
+const OFFSET_OUT_OF_RANGE: i16 = 1;
+
+pub struct Consumer {
+    pub partition: PartitionId,
+    reads_committed: bool,
+    leader: Leader,
+    line: Line,
+    position: i64,
+    /// The highest that this consumer was told.
+    high_watermark: i64,
+    /// The confirmed deletion when the request in flight was sent.
+    deleted_below: i64,
+    /// The last response said that nothing follows, and that no transaction is open.
+    pub is_at_end: bool,
+    /// Offset and record, in the order in which they were read.
+    pub read: Vec<(i64, RecordId)>,
+    pub last_error: i16,
+}
+
+impl Consumer {
+    pub fn new(sim: &mut Sim, partition: PartitionId, reads_committed: bool) -> Self {
+        Self {
+            partition,
+            reads_committed,
+            leader: Leader::new(sim),
+            line: sim.line(),
+            position: 0,
+            high_watermark: 0,
+            deleted_below: 0,
+            is_at_end: false,
+            read: Vec::new(),
+            last_error: 0,
+        }
+    }
+
+    fn request(&self) -> FetchRequest {
+        let mut request = fetch_of(&[("", self.partition.index, self.position)], 200, 1);
+        request.isolation_level = i8::from(self.reads_committed);
+        request.topics[0].topic_id = self.partition.topic;
+        request.topics[0].partitions[0].current_leader_epoch = self.leader.epoch;
+        request
+    }
+
+    pub fn step(&mut self, sim: &mut Sim) {
+        self.line.node = self.leader.find(sim, self.partition);
+        if self.line.node.is_none() {
+            return;
+        }
+        if !self.line.waits() {
+            self.deleted_below = sim.ledger.partitions[&self.partition].deletion_confirmed;
+        }
+        let request = self.request();
+        let response = match self.line.ask(&mut sim.cluster, || request, 13) {
+            Answer::None => return,
+            Answer::Failed => return self.leader.node = None,
+            Answer::Came(response) => response,
+        };
+        let data = &response.responses[0].partitions[0];
+        let name = sim.ledger.name(self.partition);
+        let requested = sim.ledger.partitions[&self.partition].deletion_requested;
+        self.last_error = data.error_code;
+        match data.error_code {
+            0 => self.on_data(sim, data, &name),
+            OFFSET_OUT_OF_RANGE if self.position < requested => self.position = requested,
+            code => {
+                sim.expect_retriable("Fetch", code, &name);
+                self.line.give_up(&mut sim.cluster);
+                self.leader.node = None;
+            }
+        }
+    }
+
+    fn on_data(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {
+        let (told, before) = (data.high_watermark, self.high_watermark);
+        if told < before {
+            let detail = format!("{name}: {told} after {before}");
+            sim.violate("a high watermark went back", detail);
+        }
+        self.high_watermark = told.max(before);
+        // A deposed leader does not know of a later deletion, so only the newest one counts.
+        let newest = sim.place(self.partition);
+        let newest = newest.and_then(|place| sim.metadata.leader_of(place));
+        let is_current = newest.is_some_and(|(_, epoch)| epoch.0 == self.leader.epoch);
+        if is_current && data.log_start_offset < self.deleted_below {
+            let (start, deleted) = (data.log_start_offset, self.deleted_below);
+            let detail = format!("{name} starts at {start}, not at {deleted}");
+            sim.violate("deleted records are back", detail);
+        }
+        self.read_batches(sim, data, name);
+        self.is_at_end = self.position >= told && data.last_stable_offset == told;
+        self.line.rest(&sim.cluster, Span::millis(50));
+    }
+
+    fn read_batches(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {
+        let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
+        let mut aborting = BTreeSet::new();
+        let mut rest = data.records.clone().unwrap_or_default();
+        while let Ok(header) = BatchHeader::parse(&rest) {
+            let batch = rest.split_to(header.size().expect("a size"));
+            let begun = aborted.extract_if(.., |it| it.first_offset <= header.last_offset());
+            aborting.extend(begun.map(|it| it.producer_id.0));
+            let from = self.position;
+            self.position = from.max(header.last_offset() + 1);
+            if header.is_control() {
+                if let Some(marker) = Marker::read(&batch) {
+                    aborting.remove(&marker.producer_id);
+                }
+                continue;
+            }
+            let is_skipped = header.is_transactional() && aborting.contains(&header.producer_id);
+            for record in records(&batch, 64 << 20).expect("a whole batch") {
+                let record = record.expect("a whole record");
+                let id = record.value.as_deref().and_then(record_in);
+                let id = id.unwrap_or_else(|| panic!("{name}: a corrupt value: {record:?}"));
+                sim.observe(self.partition, record.offset, id);
+                if record.offset >= from && !is_skipped {
+                    self.on_record(sim, record.offset, id, name);
+                }
+            }
+        }
+    }
+
+    fn on_record(&mut self, sim: &mut Sim, offset: i64, id: RecordId, name: &str) {
+        self.read.push((offset, id));
+        let transaction = sim.ledger.records[id].transaction;
+        let state = transaction.map(|it| sim.ledger.transactions[it]);
+        if self.reads_committed && state == Some(Transaction::NotCommitted) {
+            let detail = format!("{name} at {offset}: record {id} of {transaction:?}");
+            sim.violate(UNCOMMITTED_READ, detail);
+        }
+    }
+}

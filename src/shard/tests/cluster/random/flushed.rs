@@ -1,0 +1,66 @@
+//! The check at each acknowledgement: the record is on stable storage of every in-sync replica.
+//!
+//! It looks at the simulated disks, and believes nothing that a broker says about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ledger::{PartitionId, RecordId, VALUE_PREFIX, record_in};
+use super::sim::Sim;
+use crate::base::ShardId;
+
+pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
+
+/// The records that were found on stable storage, by node and shard.
+#[derive(Debug, Default)]
+pub struct Flushed(BTreeMap<(usize, ShardId), BTreeSet<RecordId>>);
+
+impl Flushed {
+    /// The node's disks were replaced.
+    pub fn forget(&mut self, node: usize) {
+        self.0.retain(|(own, _), _| *own != node);
+    }
+}
+
+fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
+    let starts = bytes.iter().enumerate();
+    let starts = starts.filter(|(_, byte)| **byte == VALUE_PREFIX[0]);
+    found.extend(starts.filter_map(|(at, _)| record_in(&bytes[at..])));
+}
+
+impl Sim {
+    fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
+        let disk = self.cluster.net.world(node).disk(shard);
+        let found = self.flushed.0.entry((node, shard)).or_default();
+        for write in disk.take_durable_writes() {
+            collect(&write, found);
+        }
+        if !found.contains(&record) {
+            // It may have become durable by a separate flush.
+            let mut copy = disk.copy_with_fate(7);
+            copy.cut_power();
+            copy.images().for_each(|image| collect(&image, found));
+        }
+        found.contains(&record)
+    }
+
+    pub fn check_flushed(&mut self, id: PartitionId, record: RecordId) {
+        let Some(place) = self.place(id).filter(|_| self.ledger.is_live(id)) else {
+            return;
+        };
+        // A replica that joins the ISR later may have got the partition compacted.
+        if self.ledger.partitions[&id].is_compacted {
+            return;
+        }
+        let set = self.set(id);
+        let in_sync = set.iter().flat_map(|set| &set.in_sync);
+        let founder = self.metadata.founder().filter(|_| set.is_none());
+        for node in in_sync.copied().chain(founder).map(|it| usize::from(it.0)) {
+            self.tally.hit("check: acknowledged record is flushed");
+            if !self.suspects.contains(&node) && !self.is_flushed(node, place.shard, record) {
+                let name = self.ledger.name(id);
+                let detail = format!("record {record} of {name} on node {node}, {set:?}");
+                self.violate(NOT_FLUSHED, detail);
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Random clusters: each seed draws its own nodes, shards, links, topics, workload and faults, runs
+//! them, heals everything, and checks what clients were promised.
+//!
+//!     cargo test --profile sim --lib cluster::random          the kept seeds and a few others
+//!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     seeds 500 to 999
+//!     THALWEG_SIM_SEED=17 cargo test ...     one seed, with its events
+//!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
+//!
+//! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
+//! were told. The clients are in `producer`, `transactions`, `consumer`, `groups` and `admin`.
+//! `faults` and `outage` break things. `run` puts them together, and `checks` ends each run.
+
+mod admin;
+mod checks;
+mod consumer;
+mod faults;
+mod flushed;
+mod groups;
+mod ledger;
+mod outage;
+mod producer;
+mod run;
+mod scenario;
+mod sender;
+mod sim;
+mod transactions;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use super::chance::number_from;
+use crate::base::plant::plant;
+use crate::runtime::sim::Tally;
+use run::{Outcome, run};
+
+/// Seeds that have found a fault.
+const KEPT_SEEDS: &[u64] = &[];
+/// A run of this many seeds fails if one of `EVENTS` never occurred.
+const SEEDS_FOR_ALL_EVENTS: u64 = 200;
+
+/// Every kind of fault and event that the runs are meant to reach.
+const EVENTS: &[&str] = &[
+    "admin: cluster minimum changed",
+    "admin: cluster retention changed",
+    "admin: partitions added",
+    "admin: preferred leaders elected",
+    "admin: records deleted",
+    "admin: replicas added",
+    "admin: topic created",
+    "admin: topic created again",
+    "admin: topic deleted",
+    "admin: topic minimum changed",
+    "check: acknowledged record is flushed",
+    "check: status against writes",
+    "cluster: 1 node",
+    "cluster: 7 nodes",
+    "cluster: 8 shards",
+    "cluster: grown from one node",
+    "cluster: small limits",
+    "cluster: unequal shards",
+    "event: record compacted away",
+    "event: records truncated",
+    "event: snapshot on a running node",
+    "fault: bit flipped anywhere",
+    "fault: bit flipped in a record",
+    "fault: disk emptied",
+    "fault: disk full",
+    "fault: disk hangs",
+    "fault: disk rolled back",
+    "fault: kill",
+    "fault: link cut",
+    "fault: link cut one way",
+    "fault: link reset",
+    "fault: link slow",
+    "fault: nodes stop in turn",
+    "fault: pause",
+    "fault: planned stop",
+    "fault: power cut",
+    "fault: power cut of all nodes",
+    "group: classic member synced",
+    "group: share record accepted",
+    "group: streams heartbeat",
+    "producer: batch above 16 MiB",
+    "producer: five requests in flight",
+    "producer: retriable error",
+    "transaction: aborted",
+    "transaction: aborted with a batch in flight",
+    "transaction: committed, protocol 1",
+    "transaction: committed, protocol 2",
+];
+
+/// Runs the seeds on all cores.
+fn run_all(seeds: Vec<u64>) -> BTreeMap<u64, Outcome> {
+    let (seeds, outcomes) = (Mutex::new(seeds.into_iter()), Mutex::new(BTreeMap::new()));
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let work = || {
+        let next = || seeds.lock().expect("no thread panics").next();
+        while let Some(seed) = next() {
+            let outcome = run(seed);
+            for (check, detail) in &outcome.violations {
+                let detail: String = detail.chars().take(300).collect();
+                println!("seed {seed}: {check}: {}", detail.replace('\n', " "));
+            }
+            let mut outcomes = outcomes.lock().expect("no thread panics");
+            outcomes.insert(seed, outcome);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..number_from("THALWEG_SIM_THREADS").unwrap_or(cores) {
+            scope.spawn(work);
+        }
+    });
+    outcomes.into_inner().expect("no thread panics")
+}
+
+#[test]
+fn random_clusters_keep_their_promises() {
+    if let Some(seed) = number_from("THALWEG_SIM_SEED") {
+        let outcome = run(seed);
+        println!("{}\n{}", outcome.events.join("\n"), outcome.tally);
+        for (check, detail) in &outcome.violations {
+            println!("{check}: {detail}");
+        }
+        return assert!(outcome.violations.is_empty());
+    }
+    let first = number_from("THALWEG_SIM_FIRST");
+    let count = number_from("THALWEG_SIM_SEEDS");
+    let kept = KEPT_SEEDS
+        .iter()
+        .filter(|_| first.is_none() && count.is_some());
+    let (first, count) = (first.unwrap_or(0), count.unwrap_or(4));
+    let mut seeds: Vec<u64> = (first..first + count).chain(kept.copied()).collect();
+    seeds.sort_unstable();
+    seeds.dedup();
+
+    let outcomes = run_all(seeds);
+
+    let mut tally = Tally::default();
+    outcomes.values().for_each(|it| tally.merge(&it.tally));
+    println!("{} seeds\n{tally}", outcomes.len());
+    let failed = outcomes.iter().filter(|(_, it)| !it.violations.is_empty());
+    let failed: Vec<u64> = failed.map(|(seed, _)| *seed).collect();
+    assert!(failed.is_empty(), "THALWEG_SIM_SEED = one of {failed:?}");
+    let missed: Vec<_> = EVENTS.iter().filter(|it| tally.count(it) == 0).collect();
+    assert!(
+        count < SEEDS_FOR_ALL_EVENTS || missed.is_empty(),
+        "never occurred: {missed:?}"
+    );
+}
+
+#[test]
+fn the_checks_notice_planted_bugs_within_a_few_seeds() {
+    for (bug, check) in [
+        ("StagedConfirmed", flushed::NOT_FLUSHED),
+        ("open transactions are read", consumer::UNCOMMITTED_READ),
+    ] {
+        let _planted = plant(bug);
+        let is_noticed = |seed| run(seed).violations.contains_key(check);
+        assert!((0..12).any(is_noticed), "not noticed: {bug}");
+    }
+}

@@ -1,0 +1,81 @@
+//! Faults of many nodes at once. Each begins in a healthy cluster, and no other fault overlaps it,
+//! so that one good copy of every record and of the metadata is sure to remain.
+
+use super::faults::restart;
+use super::run::Run;
+use super::scenario::{DiskLoss, pick};
+use crate::base::{NodeId, Span};
+
+impl Run {
+    /// All nodes lose power, or several stop one after the other. Some lose their disks meanwhile.
+    /// They return in any order.
+    pub fn outage(&mut self) {
+        let mut nodes = self.shuffled((0..self.sim.cluster.nodes).collect());
+        if self.sim.scenario.disk_loss == DiskLoss::Replaced {
+            self.sim.suspects.clear();
+            let all = nodes.iter();
+            all.for_each(|node| self.faults.back_up(&mut self.sim, *node));
+        }
+        self.pass(Span::millis(300));
+        if self.sim.random.one_in(2) {
+            self.sim.event("fault: power cut of all nodes", "");
+            nodes.iter().for_each(|it| self.sim.cluster.cut_power(*it));
+        } else {
+            nodes.truncate(pick(&mut self.sim.random, &[2, 3, 3, 4, 7]));
+            self.sim
+                .event("fault: nodes stop in turn", format_args!("{nodes:?}"));
+            for node in &nodes {
+                self.sim.cluster.kill(*node);
+                let gap = pick(&mut self.sim.random, &[5, 100, 400]);
+                self.pass(Span::millis(gap));
+            }
+        }
+        let mut lost = Vec::new();
+        for node in nodes.iter().rev().take(2).copied() {
+            if self.sim.scenario.disk_loss == DiskLoss::Replaced && self.may_lose(node) {
+                self.faults.replace_disks(&mut self.sim, node);
+                lost.push(node);
+            }
+        }
+        // The newest metadata may be on a minority of the sound nodes only. Those return first:
+        // no protocol could tell that a majority without them has forgotten a decision.
+        let version = self.sim.metadata.version();
+        let is_first = |node: &usize| !lost.is_empty() && self.versions[*node] == version;
+        let mut first: Vec<usize> = nodes.iter().copied().filter(is_first).collect();
+        first.retain(|node| !lost.contains(node));
+        first.truncate(lost.len());
+        nodes.retain(|node| !first.contains(node));
+        for node in first.into_iter().chain(self.shuffled(nodes)) {
+            restart(&mut self.sim, node);
+            let gap = pick(&mut self.sim.random, &[0, 0, 100, 1_000, 2_500]);
+            self.pass(Span::millis(gap));
+        }
+    }
+
+    /// True if the metadata and every partition have a good copy without this node.
+    fn may_lose(&self, node: usize) -> bool {
+        let sim = &self.sim;
+        let is_sound = |other: usize| other != node && !sim.suspects.contains(&other);
+        let version = sim.metadata.version();
+        let holders = (0..sim.cluster.nodes).filter(|it| self.versions[*it] == version);
+        let voters = sim.cluster.nodes - 1 + sim.cluster.nodes % 2;
+        let lost = sim.suspects.len() + 1;
+        let mut sets = sim
+            .metadata
+            .sets()
+            .filter(|it| sim.metadata.set_load(it.id) > 0);
+        2 * lost < voters
+            && holders.filter(|it| is_sound(*it)).count() >= lost
+            && sets.all(|set| {
+                let is_good = |it: &NodeId| is_sound(usize::from(it.0)) && set.may_lead(*it);
+                set.nodes.iter().any(is_good)
+            })
+    }
+
+    fn shuffled(&mut self, mut nodes: Vec<usize>) -> Vec<usize> {
+        for last in (1..nodes.len()).rev() {
+            nodes.swap(last, self.sim.random.below(last as u64 + 1) as usize);
+        }
+        nodes
+    }
+}

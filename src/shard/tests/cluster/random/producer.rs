@@ -1,0 +1,100 @@
+//! An idempotent producer that writes to several partitions.
+
+use super::super::clients::{Answer, Line};
+use super::ledger::PartitionId;
+use super::scenario::HUGE_BATCH_BYTES;
+use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
+use super::sim::Sim;
+use crate::wire::messages::InitProducerIdRequest;
+
+/// The application blocks while this many batches of a partition are not acknowledged.
+const QUEUED_MAX: usize = 8;
+
+pub struct Producer {
+    number: usize,
+    line: Line,
+    /// Producer id and epoch.
+    identity: Option<(i64, i16)>,
+    pub senders: Vec<Sender>,
+}
+
+impl Producer {
+    pub fn new(sim: &mut Sim, number: usize) -> Self {
+        Self {
+            number,
+            line: sim.line(),
+            identity: None,
+            senders: Vec::new(),
+        }
+    }
+
+    pub fn id(&self) -> Option<i64> {
+        self.identity.map(|(id, _)| id)
+    }
+
+    /// It writes to this partition, too.
+    pub fn assign(&mut self, sim: &mut Sim, partition: PartitionId) {
+        self.senders.push(Sender::new(sim, partition));
+    }
+
+    pub fn send_huge_batch(&mut self, sim: &mut Sim) {
+        sim.event("producer: batch above 16 MiB", self.number);
+        self.senders[0].queue(sim, (self.number, None), &[HUGE_BATCH_BYTES]);
+    }
+
+    /// `is_writing`: the application still has new records.
+    pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
+        let Some((id, epoch)) = self.identity else {
+            return self.init(sim);
+        };
+        self.senders.retain(|it| sim.ledger.is_live(it.partition));
+        let identity = Identity {
+            id,
+            epoch,
+            transactional_id: None,
+            version: 13,
+        };
+        let mut needs_epoch = false;
+        for sender in &mut self.senders {
+            if is_writing && sim.random.one_in(20) {
+                let burst = if sim.random.one_in(4) { 6 } else { 1 };
+                for _ in 0..burst.min(QUEUED_MAX.saturating_sub(sender.queued())) {
+                    let sizes = draw_sizes(sim);
+                    sender.queue(sim, (self.number, None), &sizes);
+                }
+            }
+            let Some(code) = sender.step(sim, identity) else {
+                continue;
+            };
+            let name = sim.ledger.name(sender.partition);
+            if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
+                let detail = format!("producer {} on {name}", self.number);
+                sim.violate(
+                    "a correct producer got OUT_OF_ORDER_SEQUENCE_NUMBER",
+                    detail,
+                );
+                needs_epoch = true;
+            } else {
+                sim.tally.hit("producer: retriable error");
+                sim.expect_retriable("Produce", code, &name);
+            }
+        }
+        if needs_epoch {
+            // As librdkafka does (KIP-360). This writes unanswered batches a second time.
+            self.identity = Some((id, epoch + 1));
+            let senders = self.senders.iter_mut();
+            senders.for_each(|sender| sender.restart_sequence(sim));
+        }
+    }
+
+    fn init(&mut self, sim: &mut Sim) {
+        let request = || InitProducerIdRequest::default().with_transactional_id(None);
+        if let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 3) {
+            match response.error_code {
+                0 => self.identity = Some((response.producer_id.0, response.producer_epoch)),
+                code => sim.expect_retriable("InitProducerId", code, "a producer"),
+            }
+            self.line.give_up(&mut sim.cluster);
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! One run: a cluster forms, clients work while faults come and go, everything heals, and the
+//! checks follow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::super::clients::Committer;
+use super::super::owners::Owners;
+use super::admin::{Admin, FIRST_TOPIC, draw_topic};
+use super::consumer::Consumer;
+use super::faults::{Faults, repair_all, restart};
+use super::groups::{ClassicMember, ShareMember, StreamsMember};
+use super::ledger::PartitionId;
+use super::producer::Producer;
+use super::scenario::{DiskLoss, Scenario};
+use super::sim::Sim;
+use super::transactions::Transactor;
+use crate::base::Span;
+use crate::base::random::Random;
+use crate::base::scale::scale_down;
+use crate::runtime::sim::{Tally, logged};
+
+/// The group whose offsets are committed without members.
+pub const GROUP: &str = "committers";
+const STEP: Span = Span::millis(5);
+/// Longer than any timeout or backoff that a healed cluster may have to wait for.
+const PATIENCE: Span = Span::seconds(70);
+
+pub struct Outcome {
+    pub violations: BTreeMap<&'static str, String>,
+    pub events: Vec<String>,
+    pub tally: Tally,
+}
+
+pub struct Groups {
+    pub committer: Committer,
+    pub owners: Owners,
+    pub classic: ClassicMember,
+    pub streams: StreamsMember,
+    pub share: ShareMember,
+}
+
+pub struct Run {
+    pub sim: Sim,
+    pub faults: Faults,
+    pub admin: Admin,
+    pub producers: Vec<Producer>,
+    pub transactors: Vec<Transactor>,
+    pub consumers: Vec<Consumer>,
+    pub groups: Option<Groups>,
+    /// The partitions that have their producers and consumers.
+    assigned: BTreeSet<PartitionId>,
+    /// The version of the metadata that each node had last.
+    pub versions: Vec<u64>,
+    /// Clients begin new work, and the administrator does.
+    pub is_writing: bool,
+    is_administered: bool,
+}
+
+pub fn run(seed: u64) -> Outcome {
+    let mut run = Run::new(seed);
+    let mut act = || {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run())) {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied());
+            run.sim.violate("panic", text.unwrap_or("").to_owned());
+        }
+    };
+    let mut log = Vec::new();
+    if std::env::var_os("THALWEG_SIM_LOG").is_some() {
+        act();
+    } else {
+        log = logged(act);
+    }
+    scale_down(None);
+    let mut sim = run.sim;
+    for line in &log {
+        if line.contains(" ERROR ") && sim.scenario.has_sound_disks() {
+            sim.violate("a node with sound disks logged an error", line.clone());
+        } else if line.contains("the metadata was replaced by a snapshot") {
+            sim.tally.hit("event: snapshot on a running node");
+        }
+    }
+    Outcome {
+        violations: sim.violations,
+        events: sim.events,
+        tally: sim.tally,
+    }
+}
+
+impl Run {
+    fn new(seed: u64) -> Self {
+        let mut random = Random::with_seed(seed).fork(21);
+        let scenario = Scenario::draw(&mut random);
+        scale_down(Some(scenario.has_small_limits));
+        let nodes = scenario.nodes();
+        let mut sim = Sim {
+            cluster: scenario.cluster(seed, &mut random),
+            scenario,
+            random,
+            ledger: Default::default(),
+            flushed: Default::default(),
+            metadata: Default::default(),
+            suspects: BTreeSet::new(),
+            tally: Tally::default(),
+            events: Vec::new(),
+            violations: BTreeMap::new(),
+        };
+        Self {
+            faults: Faults::new(nodes),
+            admin: Admin::new(&mut sim),
+            producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
+            transactors: (2..4)
+                .map(|it| Transactor::new(&mut sim, it, it == 3))
+                .collect(),
+            consumers: Vec::new(),
+            groups: None,
+            assigned: BTreeSet::new(),
+            versions: vec![0; nodes],
+            is_writing: true,
+            is_administered: false,
+            sim,
+        }
+    }
+
+    fn run(&mut self) -> Option<()> {
+        self.count_scenario();
+        self.form()?;
+        self.is_administered = true;
+        let duration = self.sim.scenario.duration;
+        self.inject_faults(Span(duration.0 / 2));
+        if self.sim.scenario.has_huge_batch {
+            self.producers[0].send_huge_batch(&mut self.sim);
+        }
+        if self.sim.random.one_in(2) {
+            self.heal()?;
+            self.outage();
+            if self.sim.scenario.disk_loss == DiskLoss::Replaced {
+                self.heal()?;
+            }
+        }
+        self.inject_faults(Span(duration.0 / 2));
+        self.is_administered = false;
+        if self.sim.random.one_in(3) {
+            repair_all(&mut self.sim);
+            self.check_status();
+        }
+        self.heal()?;
+        self.check_all()
+    }
+
+    fn count_scenario(&mut self) {
+        let scenario = self.sim.scenario.clone();
+        self.sim.event("scenario", format_args!("{scenario:?}"));
+        let shards = &scenario.shards;
+        for (is_so, kind) in [
+            (shards.len() == 1, "cluster: 1 node"),
+            (shards.len() == 7, "cluster: 7 nodes"),
+            (shards.contains(&8), "cluster: 8 shards"),
+            (
+                shards.iter().any(|it| *it != shards[0]),
+                "cluster: unequal shards",
+            ),
+            (scenario.is_grown, "cluster: grown from one node"),
+            (scenario.has_small_limits, "cluster: small limits"),
+        ] {
+            self.sim.tally.add(kind, u64::from(is_so));
+        }
+    }
+
+    /// Starts the nodes, creates the first topics, and starts the groups.
+    fn form(&mut self) -> Option<()> {
+        let sim = &mut self.sim;
+        if sim.scenario.is_grown {
+            sim.cluster.boot_as(0, false);
+            sim.cluster.pass(Span::millis(100));
+            sim.cluster.create_topic(0, "older-than-the-cluster", 2);
+            sim.cluster.kill(0);
+        }
+        (0..sim.cluster.nodes).for_each(|node| sim.boot(node));
+        let is_healthy = |run: &mut Self| run.sim.is_healthy();
+        self.is_writing = false;
+        self.until("the cluster does not form", is_healthy)?;
+        for topic in [FIRST_TOPIC, "second"] {
+            let request = draw_topic(&mut self.sim, topic).with_timeout_ms(30_000);
+            self.sim
+                .event("topic", format_args!("{:?}", request.topics[0]));
+            let response = self.sim.cluster.ask(0, &request, 7);
+            assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+        }
+        let sim = &mut self.sim;
+        sim.follow_metadata();
+        let topic = sim.metadata.topic(FIRST_TOPIC)?.id;
+        let mut random = || Random::with_seed(sim.random.next_u64());
+        self.groups = Some(Groups {
+            committer: Committer::new(FIRST_TOPIC, GROUP, random()),
+            owners: Owners::new(FIRST_TOPIC, 2, random()),
+            classic: ClassicMember::new(sim),
+            streams: StreamsMember::new(sim),
+            share: ShareMember::new(sim, PartitionId { topic, index: 0 }),
+        });
+        self.is_writing = true;
+        Some(())
+    }
+
+    fn inject_faults(&mut self, span: Span) {
+        let end = self.sim.now() + span;
+        while self.sim.now() < end {
+            self.step();
+            self.faults.step(&mut self.sim);
+        }
+    }
+
+    /// Repairs everything, starts all nodes, and waits until the cluster is healthy.
+    fn heal(&mut self) -> Option<()> {
+        repair_all(&mut self.sim);
+        let was_administered = std::mem::take(&mut self.is_administered);
+        self.until("the cluster does not heal", |run| {
+            for node in 0..run.sim.cluster.nodes {
+                if !run.sim.cluster.is_up(node) {
+                    restart(&mut run.sim, node);
+                }
+            }
+            run.admin.is_idle() && run.sim.is_healthy()
+        })?;
+        self.is_administered = was_administered;
+        Some(())
+    }
+
+    pub fn pass(&mut self, span: Span) {
+        let end = self.sim.now() + span;
+        while self.sim.now() < end {
+            self.step();
+        }
+    }
+
+    /// Steps until the condition holds. If it never does, that is a violation of `check`.
+    pub fn until(
+        &mut self,
+        check: &'static str,
+        mut is_so: impl FnMut(&mut Self) -> bool,
+    ) -> Option<()> {
+        let end = self.sim.now() + PATIENCE;
+        while !is_so(self) {
+            if self.sim.now() > end {
+                let cluster = &mut self.sim.cluster;
+                let states: Vec<_> = (0..cluster.nodes).map(|it| cluster.state(it)).collect();
+                let detail = format!("{}\n{}", self.stalled(), states.join("\n"));
+                self.sim.violate(check, detail);
+                return None;
+            }
+            self.pass(Span::millis(20));
+        }
+        Some(())
+    }
+
+    fn step(&mut self) {
+        let sim = &mut self.sim;
+        sim.cluster.pass(STEP);
+        sim.follow_metadata();
+        for (node, version) in self.versions.iter_mut().enumerate() {
+            *version = sim
+                .cluster
+                .metadata(node)
+                .map_or(*version, |it| it.version());
+        }
+        for partition in sim.ledger.live() {
+            if self.assigned.insert(partition) {
+                let is_first = sim.ledger.partitions[&partition].topic == FIRST_TOPIC;
+                let second = usize::from(is_first || sim.random.one_in(2));
+                let producers = self.producers[..=second].iter_mut();
+                producers.for_each(|it| it.assign(sim, partition));
+                let reads_committed = !sim.random.one_in(3);
+                self.consumers
+                    .push(Consumer::new(sim, partition, reads_committed));
+            }
+        }
+        self.consumers.retain(|it| sim.ledger.is_live(it.partition));
+        self.consumers.iter_mut().for_each(|it| it.step(sim));
+        let is_writing = self.is_writing;
+        self.producers
+            .iter_mut()
+            .for_each(|it| it.step(sim, is_writing));
+        let Some(groups) = &mut self.groups else {
+            return;
+        };
+        self.admin.step(sim, self.is_administered);
+        self.transactors
+            .iter_mut()
+            .for_each(|it| it.step(sim, is_writing));
+        if is_writing {
+            // Commits would otherwise be most of what a run writes.
+            if sim.random.one_in(8) {
+                groups.committer.step(&mut sim.cluster);
+                groups.owners.step(&mut sim.cluster);
+            }
+            groups.classic.step(sim);
+            groups.streams.step(sim);
+            groups.share.step(sim);
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! What a seed draws before its run begins.
+
+use super::super::Cluster;
+use crate::base::random::Random;
+use crate::base::{ByteCount, Span};
+use crate::runtime::sim::LinkSpeed;
+
+/// More than the 16 MiB that limit every request except Produce.
+pub const HUGE_BATCH_BYTES: usize = 17 << 20;
+
+/// How disks lose data in a run. Each kind leaves one good copy of every record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskLoss {
+    None,
+    /// Bits flip in committed records on any replica, but in each record on one replica only.
+    RecordBits,
+    /// Bits flip anywhere on the disks of one node.
+    AnyBits {
+        node: usize,
+    },
+    /// Disks are emptied, or rolled back to an earlier state.
+    Replaced,
+}
+
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    /// The number of shards of each node.
+    pub shards: Vec<u16>,
+    /// Node 0 first runs alone and gets a topic; the others join later.
+    pub is_grown: bool,
+    pub has_small_limits: bool,
+    /// One producer sends a batch of `HUGE_BATCH_BYTES`.
+    pub has_huge_batch: bool,
+    /// One record in 20 has up to this many bytes.
+    pub record_bytes_max: usize,
+    pub disk_loss: DiskLoss,
+    /// Disks become full, or hang.
+    pub has_disk_faults: bool,
+    pub has_slow_links: bool,
+    /// On average one fault in so many steps.
+    pub fault_steps: u64,
+    /// Each bit allows one kind of fault: a fault that is always there would hide others.
+    pub fault_kinds: u64,
+    /// How long faults go on.
+    pub duration: Span,
+}
+
+/// One of the values, each as likely as the others.
+pub fn pick<T: Clone>(random: &mut Random, values: &[T]) -> T {
+    values[random.below(values.len() as u64) as usize].clone()
+}
+
+impl Scenario {
+    pub fn draw(random: &mut Random) -> Self {
+        let nodes = pick(random, &[1, 2, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5, 6, 7]);
+        let most = pick(random, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 8]);
+        let is_unequal = random.one_in(3);
+        let shards = (0..nodes).map(|_| most - u16::from(is_unequal) * below(random, most));
+        let mut shards: Vec<u16> = shards.collect();
+        let is_grown = nodes >= 3 && random.one_in(15);
+        if is_grown {
+            // The others need every shard on which the first node has partitions.
+            shards.sort_unstable();
+        }
+        let node = random.below(nodes) as usize;
+        let losses = [
+            DiskLoss::None,
+            DiskLoss::None,
+            DiskLoss::None,
+            DiskLoss::RecordBits,
+            DiskLoss::AnyBits { node },
+            DiskLoss::Replaced,
+            DiskLoss::Replaced,
+        ];
+        let disk_loss = pick(random, &losses[..if nodes < 3 || is_grown { 1 } else { 7 }]);
+        let has_huge_batch = nodes <= 3 && most <= 2 && random.one_in(25);
+        Self {
+            shards,
+            is_grown,
+            has_small_limits: !has_huge_batch && random.one_in(2),
+            has_huge_batch,
+            record_bytes_max: pick(random, &[100, 100, 3_000, 10_000]),
+            disk_loss,
+            has_disk_faults: nodes > 1 && random.one_in(4),
+            has_slow_links: !has_huge_batch && !random.one_in(3),
+            fault_steps: pick(random, &[30, 60, 120]),
+            fault_kinds: random.next_u64() | random.next_u64(),
+            duration: Span::millis(3_000 + random.below(5_000)),
+        }
+    }
+
+    pub fn nodes(&self) -> usize {
+        self.shards.len()
+    }
+
+    pub fn has_sound_disks(&self) -> bool {
+        self.disk_loss == DiskLoss::None && !self.has_disk_faults
+    }
+
+    /// A replication factor for a new topic. It is at least 2 where disks lose data.
+    pub fn factor(&self, random: &mut Random) -> i16 {
+        let least = if self.disk_loss == DiskLoss::None {
+            1
+        } else {
+            2
+        };
+        let factor = pick(random, &[1, 2, 3, 3, 3, 4, 5]);
+        factor.clamp(least, self.nodes() as i16)
+    }
+
+    /// The cluster, before any node has started.
+    pub fn cluster(&self, seed: u64, random: &mut Random) -> Cluster {
+        let mut cluster = Cluster::down_of(seed, &self.shards);
+        let journal = &mut cluster.journal;
+        if self.has_huge_batch {
+            journal.segment_bytes = ByteCount::mib(64);
+            journal.cache_bytes = ByteCount::mib(64);
+        } else {
+            journal.segment_bytes = ByteCount::kib(pick(random, &[256, 256, 1_024]));
+            journal.reserve_bytes = journal.segment_bytes;
+            journal.chunk_bytes = ByteCount::kib(64);
+            journal.cache_bytes = ByteCount::kib(pick(random, &[256, 16_384]));
+        }
+        for key in [
+            "offsets.topic.num.partitions",
+            "transaction.state.log.num.partitions",
+            "share.coordinator.state.topic.num.partitions",
+        ] {
+            let count = 1 + random.below(6);
+            cluster.broker_configs.push((key, count.to_string()));
+        }
+        for (key, value) in [
+            ("auto.create.topics.enable", "false"),
+            ("group.initial.rebalance.delay.ms", "0"),
+        ] {
+            cluster.broker_configs.push((key, value.to_owned()));
+        }
+        for (from, to) in pairs(self.nodes()) {
+            cluster.net.set_link(from, to, self.usual_speed(random));
+        }
+        cluster
+    }
+
+    /// The speed of a link that works.
+    pub fn usual_speed(&self, random: &mut Random) -> LinkSpeed {
+        if !self.has_slow_links {
+            return LinkSpeed::default();
+        }
+        LinkSpeed {
+            delay: Span::micros(pick(random, &[0, 0, 500, 2_000, 10_000])),
+            connection_delay_max: Span::micros(pick(random, &[0, 1_000, 10_000])),
+            bytes_per_second: pick(random, &[None, Some(100_000_000), Some(5_000_000)]),
+        }
+    }
+}
+
+fn below(random: &mut Random, bound: u16) -> u16 {
+    random.below(u64::from(bound)) as u16
+}
+
+/// All ordered pairs of different nodes.
+pub fn pairs(nodes: usize) -> impl Iterator<Item = (usize, usize)> {
+    let all = (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to)));
+    all.filter(|(from, to)| from != to)
+}

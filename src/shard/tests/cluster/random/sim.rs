@@ -1,0 +1,193 @@
+//! The cluster of one run, with everything that clients, faults and checks share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::super::Cluster;
+use super::super::clients::{Answer, Line, node_of};
+use super::flushed::Flushed;
+use super::ledger::{Ledger, Partition, PartitionId, RecordId};
+use super::scenario::Scenario;
+use crate::base::random::Random;
+use crate::base::{ShardId, Ticks};
+use crate::cluster::{Metadata, PartitionPlace, ReplicaSet};
+use crate::runtime::sim::Tally;
+use crate::shard::clients::listeners::ListenState;
+use crate::shard::tests::name;
+use crate::wire::messages::MetadataRequest;
+use crate::wire::messages::metadata_request::MetadataRequestTopic;
+
+pub struct Sim {
+    pub cluster: Cluster,
+    pub scenario: Scenario,
+    pub random: Random,
+    pub ledger: Ledger,
+    pub flushed: Flushed,
+    /// The newest metadata that any node has applied.
+    pub metadata: Metadata,
+    /// Nodes whose disks have lost data since the cluster was last healthy.
+    pub suspects: BTreeSet<usize>,
+    pub tally: Tally,
+    /// What has happened, in order.
+    pub events: Vec<String>,
+    /// The first violation of each check. A run goes on, so that one fault does not hide another.
+    pub violations: BTreeMap<&'static str, String>,
+}
+
+impl Sim {
+    pub fn now(&self) -> Ticks {
+        self.cluster.net.now()
+    }
+
+    pub fn line(&mut self) -> Line {
+        Line::new(Random::with_seed(self.random.next_u64()))
+    }
+
+    /// Counts an event, and keeps it for the report of a failed run.
+    pub fn event(&mut self, kind: &'static str, detail: impl std::fmt::Display) {
+        self.tally.hit(kind);
+        let time = self.now().0 / 1_000_000;
+        tracing::debug!("{time} ms: {kind}: {detail}");
+        self.events.push(format!("{time} ms: {kind}: {detail}"));
+    }
+
+    pub fn violate(&mut self, check: &'static str, detail: String) {
+        if !self.violations.contains_key(check) {
+            self.event("violation", check);
+            let time = self.now().0 / 1_000_000;
+            self.violations
+                .insert(check, format!("{time} ms: {detail}"));
+        }
+    }
+
+    /// The node's process starts.
+    pub fn boot(&mut self, node: usize) {
+        self.event("start", format_args!("node {node}"));
+        self.cluster.boot_as(node, self.cluster.nodes > 1);
+    }
+
+    /// Takes over the newest metadata, and enters new partitions in the ledger.
+    pub fn follow_metadata(&mut self) {
+        let before = self.metadata.version();
+        for node in 0..self.cluster.nodes {
+            let known = self.cluster.metadata(node);
+            if let Some(known) = known.filter(|it| it.version() > self.metadata.version()) {
+                self.metadata = known.clone();
+            }
+        }
+        if self.metadata.version() == before {
+            return;
+        }
+        for topic in self.metadata.topics().filter(|it| !it.is_internal()) {
+            let id = |index| PartitionId {
+                topic: topic.id,
+                index,
+            };
+            let first = self.ledger.partitions.get(&id(0));
+            let may_be_deleted = first.is_some_and(|it| it.may_be_deleted);
+            for index in 0..topic.partition_count() as i32 {
+                let entry = self.ledger.partitions.entry(id(index));
+                entry.or_insert_with(|| Partition {
+                    topic: topic.name.to_string(),
+                    is_compacted: topic.config.cleanup.compact,
+                    may_be_deleted,
+                    ..Partition::default()
+                });
+            }
+        }
+        let mut live = self.ledger.live().into_iter();
+        if let Some(id) = live.find(|id| self.place(*id).is_none()) {
+            self.violate("a topic is lost", self.ledger.name(id));
+        }
+    }
+
+    pub fn place(&self, id: PartitionId) -> Option<PartitionPlace> {
+        let topic = self.metadata.topic_by_id(id.topic)?;
+        topic.partition(id.index as u32)
+    }
+
+    /// None: the partition is deleted, or is not replicated.
+    pub fn set(&self, id: PartitionId) -> Option<Arc<ReplicaSet>> {
+        self.metadata.set(self.place(id)?.set?).cloned()
+    }
+
+    /// True if all nodes serve, have the same metadata, and are in all of their ISRs.
+    pub fn is_healthy(&mut self) -> bool {
+        if self.cluster.nodes > 1 {
+            return self.cluster.stopping.is_empty() && self.cluster.is_whole();
+        }
+        self.cluster.stopping.is_empty() && self.serves(0)
+    }
+
+    pub fn serves(&mut self, node: usize) -> bool {
+        let machine = self.cluster.net.world(node).machine(ShardId::ZERO);
+        machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening)
+    }
+
+    /// A client was told that a record is at this offset, by an acknowledgement or by a fetch.
+    pub fn observe(&mut self, id: PartitionId, offset: i64, record: RecordId) {
+        let partition = self.ledger.partitions.get_mut(&id).expect("it is known");
+        let before = *partition.records.entry(offset).or_insert(record);
+        if before != record && self.ledger.is_live(id) {
+            let name = self.ledger.name(id);
+            let detail = format!("{name} at {offset}: record {before}, then {record}");
+            self.violate("an offset names two records", detail);
+        }
+    }
+
+    /// Reports an error code that a correct client must not get.
+    pub fn expect_retriable(&mut self, api: &str, code: i16, subject: &str) {
+        // Unknown topic, no leader, not the leader, timed out, network, coordinator loading, not
+        // available or another, not enough replicas (before and after the append), storage error,
+        // fenced and unknown leader epoch, offset not available, unknown topic id.
+        const RETRIABLE: [i16; 15] = [3, 5, 6, 7, 13, 14, 15, 16, 19, 20, 56, 74, 75, 78, 100];
+        if !RETRIABLE.contains(&code) {
+            let detail = format!("{api} of {subject}: error {code}");
+            self.violate("a client got a final error", detail);
+        }
+    }
+}
+
+/// A client's knowledge of the leader of one partition. As in Kafka's clients, metadata with an
+/// older leader epoch is ignored (KIP-320).
+pub struct Leader {
+    line: Line,
+    pub node: Option<usize>,
+    pub epoch: i32,
+}
+
+impl Leader {
+    pub fn new(sim: &mut Sim) -> Self {
+        Self {
+            line: sim.line(),
+            node: None,
+            epoch: -1,
+        }
+    }
+
+    /// Returns the leader if it is known, and otherwise asks any node for it.
+    pub fn find(&mut self, sim: &mut Sim, id: PartitionId) -> Option<usize> {
+        if self.node.is_some() {
+            return self.node;
+        }
+        let request = || {
+            let topic = name(&sim.ledger.partitions[&id].topic);
+            let topic = MetadataRequestTopic::default().with_name(Some(topic));
+            MetadataRequest::default().with_topics(Some(vec![topic]))
+        };
+        let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 12) else {
+            return None;
+        };
+        self.line.give_up(&mut sim.cluster);
+        let topic = response.topics.iter().find(|it| it.topic_id == id.topic)?;
+        let mut partitions = topic.partitions.iter();
+        let partition = partitions.find(|it| it.partition_index == id.index)?;
+        let mut brokers = response.brokers.iter();
+        let broker = brokers.find(|it| it.node_id == partition.leader_id)?;
+        if partition.leader_epoch >= self.epoch {
+            self.epoch = partition.leader_epoch;
+            self.node = Some(node_of(&broker.host));
+        }
+        self.node
+    }
+}
