@@ -109,6 +109,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     .default("57671680")
     .bounds(Between(1024, INT_MAX)),
     key(
+        "follower.replication.throttled.rate",
+        Long,
+        "Bytes a second that a node receives for replicas that are not in the ISR.",
+    )
+    .default("9223372036854775807")
+    .bounds(Between(0, i64::MAX))
+    .dynamic(),
+    key(
         "group.consumer.assignors",
         List,
         "How the broker gives out the partitions of consumer groups whose members ask for nothing \
@@ -263,6 +271,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     )
     .default("134217728")
     .bounds(Between(1 << 20, i64::MAX)),
+    key(
+        "leader.replication.throttled.rate",
+        Long,
+        "Bytes a second that a node sends to replicas that are not in the ISR.",
+    )
+    .default("9223372036854775807")
+    .bounds(Between(0, i64::MAX))
+    .dynamic(),
     key(
         "listener.ids.max",
         Int,

@@ -22,20 +22,6 @@ pub const IDLE_CONFIGS: &[BrokerKey] = &[
         "Threads of Kafka for its files; cores decides here.",
     ),
     idle(
-        "follower.replication.throttled.rate",
-        Long,
-        "9223372036854775807",
-        Between(0, i64::MAX),
-        "How fast throttled replicas may follow; one node has none.",
-    ),
-    idle(
-        "leader.replication.throttled.rate",
-        Long,
-        "9223372036854775807",
-        Between(0, i64::MAX),
-        "How fast throttled replicas may be followed; one node has none.",
-    ),
-    idle(
         "log.cleaner.backoff.ms",
         Long,
         "15000",

@@ -18,6 +18,9 @@ fn table() -> String {
         };
         let default = key.default.filter(|default| !default.is_empty());
         let default = match (default, key.default.is_some()) {
+            (Some("9223372036854775807"), _) if key.name.ends_with(".rate") => {
+                "no limit".to_owned()
+            }
             (Some("9223372036854775807"), _) => "never".to_owned(),
             (Some(default), _) if default.len() > 40 => "Kafka's".to_owned(),
             (Some(default), _) => format!("`{default}`"),

@@ -227,7 +227,15 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut changed = self.set_at(set, version)?;
         if changed.leader == Some(node) {
-            return Err(Refusal::NotAReplica { node });
+            // The leader reaches no follower. Below the minimum it stays eligible.
+            let was_short = !changed.has_minimum();
+            changed.leave(node);
+            let is_other = |other| other != node && self.is_there(other);
+            if !was_short || !changed.elect(self.next_epoch(), is_other) {
+                return Err(Refusal::NotAReplica { node });
+            }
+            changed.version += 1;
+            return Ok(membership(None, vec![changed]));
         }
         match has_lost {
             true if changed.may_lead(node) => changed.forget(node),

@@ -1,6 +1,6 @@
 //! Sends the changes that this node wants to have decided to the leader of the quorum.
 
-use super::{ASK, NodeId, Origin, Out, QuorumLog};
+use super::{ASK, Command, NodeId, Open, Origin, Out, QuorumLog};
 
 impl QuorumLog {
     /// True if `settle` would put a command to the leader.
@@ -23,22 +23,34 @@ impl QuorumLog {
             return;
         };
         let term = self.quorum.term();
-        let mut open = std::mem::take(&mut self.open);
-        for (id, open) in open.iter_mut().filter(|(_, it)| it.asked_in != Some(term)) {
-            open.asked_in = Some(term);
-            if leader == self.own {
-                let origin = Origin {
-                    node: self.own,
-                    id: *id,
-                };
-                self.decide(origin, &open.command);
-                continue;
+        let unasked = self.open.extract_if(.., |_, it| it.asked_in != Some(term));
+        for (mut id, mut open) in unasked.collect::<Vec<_>>() {
+            if !open.sent_as.is_empty() {
+                self.next_id += 1;
+                id = self.next_id;
             }
-            let mut letter = Out(vec![ASK]);
-            letter.u64(*id);
-            serde_json::to_writer(&mut letter.0, &open.command).expect("plain data has a form");
-            self.letters.push((leader, letter.0));
+            open.asked_in = Some(term);
+            open.sent_as.push(id);
+            self.send_request(leader, id, &open.command);
+            self.open.insert(id, open);
         }
-        self.open = open;
+    }
+
+    /// Removes the command that was sent under this id.
+    pub(super) fn take_open(&mut self, id: u64) -> Option<Open> {
+        let mut newer = self.open.range(id..);
+        let (key, _) = newer.find(|(_, open)| open.sent_as.contains(&id))?;
+        let key = *key;
+        self.open.remove(&key)
+    }
+
+    fn send_request(&mut self, leader: NodeId, id: u64, command: &Command) {
+        if leader == self.own {
+            return self.decide(Origin { node: leader, id }, command);
+        }
+        let mut letter = Out(vec![ASK]);
+        letter.u64(id);
+        serde_json::to_writer(&mut letter.0, command).expect("plain data has a form");
+        self.letters.push((leader, letter.0));
     }
 }

@@ -45,6 +45,10 @@ struct Open {
     command: Command,
     /// The term whose leader was asked.
     asked_in: Option<u64>,
+    /// The ids under which it was sent, the present one last. A success under any of them settles
+    /// it, but a refusal only under the last: a later request may be accepted after an earlier one
+    /// was refused.
+    sent_as: Vec<u64>,
 }
 
 /// A refusal that holds once everything it rests on is applied.
@@ -267,6 +271,7 @@ impl QuorumLog {
             token,
             command: command.clone(),
             asked_in: None,
+            sent_as: Vec::new(),
         };
         self.open.insert(self.next_id, open);
     }
@@ -505,7 +510,7 @@ impl QuorumLog {
             self.settled_term = agreed.term;
             self.decided.pop_front();
             let own = origin.filter(|origin| origin.node == self.own);
-            let open = own.and_then(|origin| self.open.remove(&origin.id));
+            let open = own.and_then(|origin| self.take_open(origin.id));
             self.settled.push(Settlement {
                 token: open.map(|open| open.token),
                 outcome: Ok(change),

@@ -268,7 +268,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "",
         broker_name: "",
         acts: false,
-        doc: "Replicas whose replication is throttled on the followers' side.",
+        doc: "Kafka throttles these replicas. Here the rate holds for all outside the ISR.",
     },
     ConfigKey {
         name: "index.interval.bytes",
@@ -286,7 +286,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "",
         broker_name: "",
         acts: false,
-        doc: "Replicas whose replication is throttled on the leader's side.",
+        doc: "Kafka throttles these replicas. Here the rate holds for all outside the ISR.",
     },
     ConfigKey {
         name: "local.retention.bytes",

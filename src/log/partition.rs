@@ -100,6 +100,11 @@ impl Partition {
         own.map_or(self.end, |own| own.start)
     }
 
+    /// False until the records of earlier leader epochs are committed in this one.
+    pub fn knows_high_watermark(&self) -> bool {
+        self.high_watermark == self.end || self.high_watermark >= self.epoch_start()
+    }
+
     /// Judges a batch. Changes nothing here; `check` and `walked` as for `admit`.
     pub fn judge(
         &self,

@@ -118,6 +118,8 @@ pub struct Partitions {
     pub(super) shared: BTreeSet<SetNumber>,
     /// The first record of each stream that this disk has lost.
     pub(super) harms: BTreeMap<StreamId, Offset>,
+    /// High watermarks from the last clean stop, until their partitions have entered their sets.
+    pub(super) saved_high_watermarks: BTreeMap<StreamId, Offset>,
     /// Partitions that are compacted.
     pub(super) compacted: BTreeMap<StreamId, Compacted>,
     /// Of these the next that is looked at.
@@ -153,6 +155,7 @@ impl Partitions {
             short: BTreeSet::new(),
             shared: BTreeSet::new(),
             harms: BTreeMap::new(),
+            saved_high_watermarks: BTreeMap::new(),
             compacted: BTreeMap::new(),
             compacted_cursor: StreamId(0),
             truncated: 0,
@@ -299,6 +302,9 @@ impl Partitions {
             if pending.bytes > 0 {
                 let bytes = u64::from(pending.bytes);
                 self.waiters.advanced(pending.stream, bytes);
+            } else if moves {
+                // The records that a replica had at its start have become visible.
+                self.waiters.disturbed(pending.stream);
             }
         }
         self.waiters.take_woken(&mut settled.woken);
@@ -356,7 +362,9 @@ impl Partitions {
         if before.0 < 0 || before > end {
             return Err(LogError::OffsetOutOfRange { start, end });
         }
-        if before <= start {
+        // An earlier deletion may not be on the followers yet, so a repetition is replicated, too.
+        let before = before.max(start);
+        if before == start && (start == Offset(0) || partition.set().is_none()) {
             return Ok(Deleted {
                 log_start: start,
                 settled: true,

@@ -37,6 +37,7 @@ pub struct ReadPlan {
     pub from: Offset,
     /// Nothing at or beyond this may be shown. Equal to `from`: there is nothing to read now.
     pub until: Offset,
+    /// This and `last_stable` are -1 while a new leader does not know them.
     pub high_watermark: Offset,
     pub last_stable: Offset,
     pub log_start: Offset,
@@ -253,12 +254,15 @@ impl Partitions {
         if ask.from < start || ask.from > partition.end {
             return Err(LogError::OffsetOutOfRange { start, end });
         }
+        // An earlier leader, or an earlier process, may have told a higher one (KIP-207).
+        let is_known = partition.set().is_none() || partition.knows_high_watermark();
+        let told = |offset| if is_known { offset } else { Offset(-1) };
         Ok(ReadPlan {
             stream,
             from: ask.from,
             until: visible_end(partition, ask.isolation),
-            high_watermark: end,
-            last_stable: visible_end(partition, Isolation::ReadCommitted),
+            high_watermark: told(end),
+            last_stable: told(visible_end(partition, Isolation::ReadCommitted)),
             log_start: start,
             leader_epoch: partition.epoch,
             isolation: ask.isolation,
@@ -299,7 +303,7 @@ impl Partitions {
             OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::LatestTiered
         );
         // An end before one that was told earlier would send consumers back.
-        if !needs_start_only && partition.high_watermark < partition.epoch_start() {
+        if !needs_start_only && !partition.knows_high_watermark() {
             return Err(LogError::EndNotKnown);
         }
         let until = visible_end(partition, isolation);

@@ -36,51 +36,47 @@ pub enum Followed {
 }
 
 impl History {
-    /// How far both have the same records. An epoch has one leader, so what two replicas have of it
-    /// is equal, and all before it, too. None: nothing that both have is known.
-    pub fn agreed_end(&self, other: &Self) -> Option<Offset> {
-        if self.start == self.end || other.start == other.end {
-            // An empty log can only go on where it ends, and only if the other one reaches there.
-            let at = if other.start == other.end {
-                other.end
-            } else {
-                self.end
-            };
-            let longer = if other.start == other.end {
-                self
-            } else {
-                other
-            };
-            return (longer.start <= at && at <= longer.end).then_some(at);
-        }
-        // A log begins where everything before was committed: both had that.
-        let start = self.start.max(other.start);
-        let may_begin = start <= self.end.min(other.end);
-        let stretches = |history: &Self| {
-            let ends = history.epochs.iter().skip(1).map(|(_, start)| *start);
-            let ends = ends.chain([history.end]);
-            let all = history.epochs.iter().copied().zip(ends);
-            all.map(|((epoch, start), end)| (epoch, start, end))
-                .collect::<Vec<_>>()
-        };
-        let theirs = stretches(other);
-        stretches(self)
+    /// The offset up to which a follower's log is known to equal this one, the leader's. An epoch
+    /// has one leader, so two logs that share an epoch are equal up to where it ends in either.
+    ///
+    /// None: nothing of the follower's log is known to be right. That includes its records below
+    /// the leader's log start, from which it has derived producer and transaction state.
+    pub fn agreed_end(&self, follower: &Self) -> Option<Offset> {
+        let start = self.start.max(follower.start);
+        let theirs = follower.epoch_ends();
+        let common = self
+            .epoch_ends()
             .into_iter()
             .rev()
-            .find_map(|(epoch, start, end)| {
-                let same = theirs.iter().find(|(other, _, _)| *other == epoch)?;
-                let agreed = end.min(same.2);
-                (agreed > start.max(same.1)).then_some(agreed)
-            })
-            .or(may_begin.then_some(start))
+            .find_map(|(epoch, end)| {
+                let (_, their_end) = theirs.iter().find(|(other, _)| *other == epoch)?;
+                Some(end.min(*their_end)).filter(|agreed| *agreed >= start)
+            });
+        // Everything below a log start was committed, so the follower's state up to its own start
+        // is right.
+        let has_start = (self.start..=self.end).contains(&follower.start);
+        common.or(has_start.then_some(follower.start))
+    }
+
+    /// Each epoch with the offset behind its last record.
+    fn epoch_ends(&self) -> Vec<(LeaderEpoch, Offset)> {
+        let ends = self.epochs.iter().skip(1).map(|(_, start)| *start);
+        let epochs = self.epochs.iter().map(|(epoch, _)| *epoch);
+        epochs.zip(ends.chain([self.end])).collect()
     }
 }
 
 impl Partitions {
-    /// The partition belongs to this replica set. What is here of it is not known to be on enough
-    /// of the others, so nothing of it is visible before `commit_set` says so.
+    /// Takes the high watermarks that were saved at the last clean stop, before `enter_set`.
+    pub fn restore_high_watermarks(&mut self, saved: impl Iterator<Item = (StreamId, Offset)>) {
+        self.saved_high_watermarks.extend(saved);
+    }
+
+    /// The partition belongs to this replica set. Beyond its saved high watermark nothing is known
+    /// to be on enough replicas, so nothing more is visible before `commit_set` says so.
     pub fn enter_set(&mut self, stream: StreamId, set: SetNumber) {
         let lost_from = self.harm_of(stream);
+        let saved = self.saved_high_watermarks.remove(&stream);
         let Some(partition) = self.find_mut(stream) else {
             return;
         };
@@ -88,9 +84,10 @@ impl Partitions {
             return self.change_set(stream, set);
         }
         partition.enter(set);
-        partition.high_watermark = partition.log_start;
         let end = partition.end;
         partition.found = lost_from.unwrap_or(end);
+        let saved = saved.unwrap_or(Offset(0)).min(partition.found);
+        partition.high_watermark = saved.max(partition.log_start);
         if end > partition.log_start {
             // Until the set has a leader whose groups count.
             let pending = pending(Sequence(u64::MAX), stream, end, 0);
@@ -336,9 +333,20 @@ impl Partitions {
         let place = self.place(stream)?;
         let partition = partition_at(&mut self.slots, place);
         if end < partition.end && journal.range(stream).is_some() {
-            journal.cut(stream, end.into())?;
-            self.truncated += (partition.end.0 - end.0).unsigned_abs();
-            self.cut_at(place, end);
+            if end.max(start) < partition.high_watermark
+                && let Some((first, last)) = journal.range(StreamId::COMMITTED)
+                && first < last
+            {
+                // Committed records are given up, so saved high watermarks no longer hold.
+                journal.trim(StreamId::COMMITTED, last)?;
+            }
+            // The journal lets only an empty stream begin below its start.
+            for end in [end.max(partition.log_start), end] {
+                let before = partition_at(&mut self.slots, place).end;
+                journal.cut(stream, end.into())?;
+                self.truncated += (before.0 - end.0).unsigned_abs();
+                self.cut_at(place, end);
+            }
         }
         let partition = partition_at(&mut self.slots, place);
         if start > partition.log_start {
@@ -414,11 +422,6 @@ mod tests {
                 agreed.map(Offset),
                 "{follower:?}"
             );
-            assert_eq!(
-                follower.agreed_end(&leader),
-                agreed.map(Offset),
-                "{follower:?}"
-            );
         }
         let trimmed = history(40, 50, &[(5, 40)]);
         assert_eq!(
@@ -428,6 +431,11 @@ mod tests {
         // All that is left of one is a tail that the other never had.
         let tail = history(20, 30, &[(2, 20)]);
         assert_eq!(leader.agreed_end(&tail), Some(Offset(20)));
+        // The follower's own tail hides what the leader wrote there and has deleted since.
+        let diverged = history(0, 45, &[(1, 0), (3, 20)]);
+        assert_eq!(trimmed.agreed_end(&diverged), None);
+        let emptied = history(50, 50, &[(5, 50)]);
+        assert_eq!(emptied.agreed_end(&leader), Some(Offset(50)));
     }
 
     #[test]
@@ -447,6 +455,24 @@ mod tests {
 
         assert_eq!(refused, [AckToken(token)]);
         assert!(world.acked.is_empty());
+    }
+
+    /// It had deleted records as the leader, and the next leader never heard of that.
+    #[test]
+    fn a_follower_truncates_below_its_own_log_start() {
+        let mut world = World::with(&[]);
+        (0..3).for_each(|time| drop(world.append(&batch(&[time]))));
+        world.flush();
+        world.trim(Some(2)).expect("trimmed");
+
+        let (partitions, journal) = (&mut world.partitions, &mut world.journal);
+        let aligned = partitions.align(journal, P, (Offset(1), Offset(1)));
+        world.flush();
+        world.crash();
+
+        assert_eq!(aligned, Ok(()));
+        let facts = world.facts(P);
+        assert_eq!((facts.log_start, facts.end), (Offset(1), Offset(1)));
     }
 
     /// What is counted counts against a limit.

@@ -40,6 +40,7 @@ impl Replicator {
         let Some(Role::Follows {
             leader,
             is_aligned,
+            is_compared,
             has_all,
             ..
         }) = self.roles.get_mut(&set)
@@ -49,7 +50,7 @@ impl Replicator {
         if known != Some(epoch) || *leader != Some(from) {
             return Ok(());
         }
-        *is_aligned = false;
+        (*is_aligned, *is_compared) = (false, true);
         let number = SetNumber(set.0);
         if !*has_all {
             let given_up = seat.partitions.give_up_harmed(seat.journal, number);
@@ -67,6 +68,7 @@ impl Replicator {
                 set,
                 epoch,
                 round,
+                version: self.frame_version(),
                 histories,
                 is_last,
             };
@@ -87,7 +89,6 @@ impl Replicator {
     ) {
         let leads =
             matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.epoch == epoch);
-        let counts_found = self.counts_found();
         let may_lead =
             matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(from));
         let Some(link) = self.links.get_mut(&from).filter(|_| leads) else {
@@ -118,8 +119,7 @@ impl Replicator {
             return self.put_out(set, from);
         }
         let mut lacks = behind.iter();
-        let lacks =
-            lacks.any(|(stream, next)| may_be_committed(seat, *stream, *next, counts_found));
+        let lacks = lacks.any(|(stream, next)| seat.partitions.has_shown(*stream, *next));
         match self.resting.contains(from) {
             true => link.sending.sets.remove(&set),
             false => link.sending.sets.insert(set, Phase::Filling(behind)),
@@ -147,23 +147,17 @@ impl Replicator {
         is_sound
     }
 
-    /// A replica lacks what is committed. If it had that, its disk has lost it.
+    /// A replica lacks committed records. If it is in the ISR or eligible, its disk has lost them.
     fn put_out(&mut self, set: SetId, node: NodeId) {
         if let Some(Role::Leads(led)) = self.roles.get_mut(&set)
             && led.set.may_lead(node)
-            && led.asked != Some(led.set.version)
         {
-            let version = led.set.version;
-            led.asked = Some(version);
-            self.wishes.push(Wish::Leave {
-                set,
-                version,
-                node,
-                has_lost: true,
-            });
+            led.incomplete.insert(node);
+            self.wishes.extend(led.propose_shrink(node));
         }
     }
 
+    /// Truncates the partitions of a set to what the leader has, and follows it from then on.
     pub(super) fn align(
         &mut self,
         from: NodeId,
@@ -175,53 +169,58 @@ impl Replicator {
         if version > self.version {
             return Err(Trouble::Later);
         }
-        let counts_found = self.counts_found();
-        let Some(Role::Follows {
-            leader,
-            epoch: own,
-            is_aligned,
-            has_all,
-        }) = self.roles.get_mut(&set)
-        else {
-            return Ok(());
+        let has_all = match self.roles.get(&set) {
+            Some(Role::Follows {
+                leader,
+                epoch: own,
+                has_all,
+                ..
+            }) if *leader == Some(from) && *own == epoch => *has_all,
+            _ => return Ok(()),
         };
-        if *leader != Some(from) || *own != epoch {
-            return Ok(());
-        }
-        let is_shown = |(stream, start, end): &(StreamId, Offset, Offset)| {
-            may_be_committed(seat, *stream, *start.max(end), counts_found)
+        let partitions = &seat.partitions;
+        let kept_until = || {
+            ends.iter()
+                .map(|(stream, start, end)| (*stream, *start.max(end)))
         };
+        let is_committed = kept_until().any(|(stream, end)| partitions.has_shown(stream, end));
+        let is_found = kept_until().any(|(stream, end)| partitions.has_found(stream, end));
         // If a test plants `LeaverForgotten`, this check would hide it.
         let cuts_all = [planted!(self, ShownCut), planted!(self, LeaverForgotten)];
-        if *has_all && !cuts_all.contains(&true) && ends.iter().any(is_shown) {
-            // The leader's disk has lost it. It asks again, until another one leads; or until this
-            // node hears that it was not in sync any more.
-            self.wishes.push(Wish::Distrust { set, epoch });
-            self.out.push((from, Frame::Refused { set, epoch }));
+        if has_all && !cuts_all.contains(&true) && (is_committed || is_found && self.counts_found())
+        {
+            // The leader compares again until another one leads, or until this node learns that it
+            // was no longer in the ISR.
+            self.wishes.push(Wish::Distrust {
+                set,
+                epoch,
+                is_committed,
+            });
+            self.refuse(from, (set, epoch));
             return Ok(());
         }
         let cuts = !planted!(self, NothingCut);
         for (stream, start, end) in ends.iter().filter(|_| cuts) {
-            if seat.partitions.set_of(*stream).is_none() {
-                // It was deleted, and the leader does not know that yet.
+            if seat.partitions.set_of(*stream) != Some(SetNumber(set.0)) {
+                // It was deleted or has left the set, and the leader does not know that yet.
                 continue;
             }
-            let aligned = seat.partitions.align(seat.journal, *stream, (*start, *end));
-            // Whatever was aligned already is not changed by the next attempt.
-            aligned.map_err(|_| Trouble::Later)?;
+            // A partition that is truncated already is not changed by the next attempt.
+            if let Err(error) = seat.partitions.align(seat.journal, *stream, (*start, *end)) {
+                self.on_log_error(set, error)?;
+                self.refuse(from, (set, epoch));
+                return Ok(());
+            }
         }
-        *is_aligned = true;
+        if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
+            *is_aligned = true;
+        }
         let waited = seat
             .partitions
             .begin_set_epoch(SetNumber(set.0), epoch, group);
-        debug_assert!(waited.is_empty(), "producers wait for a follower");
+        assert!(waited.is_empty(), "producers wait for a follower");
         Ok(())
     }
-}
-
-fn may_be_committed(seat: &Seat<'_>, stream: StreamId, from: Offset, counts_found: bool) -> bool {
-    let own = &seat.partitions;
-    own.has_shown(stream, from) || counts_found && own.has_found(stream, from)
 }
 
 /// Between a leader and a follower.
@@ -264,6 +263,10 @@ fn compare(
         *is_outlived |= agreed.as_ref().is_some_and(is_old);
         let agreed = agreed.filter(|agreed| !is_old(agreed));
         let end = agreed.unwrap_or(theirs.start.min(start));
+        assert!(
+            end <= own.end,
+            "a follower keeps more than {own:?}: {end:?}"
+        );
         if theirs.end > end || theirs.start < start {
             ends.push((stream, start, end));
         }

@@ -1,15 +1,15 @@
-//! The follower's side: takes entries over in the leader's order, and confirms what is on its disk.
+//! The follower's side: appends entries in the leader's order, and confirms what it has flushed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
-use super::replicator::Seat;
-use crate::base::Now;
+use super::replicator::{Replicator, Role, Seat};
+use crate::base::{NodeId, Now};
 use crate::cluster::SetId;
-use crate::journal::{Entry, JournalError, Sequence};
-use crate::log::{Followed, LogError};
+use crate::journal::{Entry, JournalError, Sequence, StreamId};
+use crate::log::{Followed, LeaderEpoch, LogError};
 
 /// What came on a link and is not dealt with, and what is to be confirmed.
 #[derive(Debug, Default)]
@@ -39,63 +39,146 @@ impl Receiving {
     }
 }
 
-/// Why entries were not taken.
+/// Why a frame was not handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// The journal has no room now: the same again later.
+    /// The journal is busy, or the local metadata is older than the sender's. Both pass by
+    /// themselves, so the frame stays first in the inbox.
     Later,
-    /// These are not the bytes that a leader sends.
+    /// No correct leader sends these bytes.
     Malformed,
 }
 
-/// Takes over what belongs to sets that this shard follows the sender in. Sets with a gap are added
-/// to `gaps`; all else of the frame is taken.
-pub fn take(
-    entries: &Entries,
-    seat: &mut Seat<'_>,
-    follows: impl Fn(SetId) -> bool,
-    now: Now,
-    gaps: &mut Vec<SetId>,
-) -> Result<(), Trouble> {
-    let payloads = match entries.payloads.as_slice() {
-        [one] => one.clone(),
-        several => Bytes::from(several.concat()),
-    };
-    let mut rest = &payloads[..];
-    for row in entries.rows.chunks(Entry::ROW_BYTES) {
-        let length = Entry::payload_bytes(row).ok_or(Trouble::Malformed)?;
-        let (payload, behind) = rest.split_at_checked(length).ok_or(Trouble::Malformed)?;
-        rest = behind;
-        let entry = Entry::received(row, payload).ok_or(Trouble::Malformed)?;
-        // A partition that is not here was deleted: the metadata is no older than the leader's.
-        let Some(set) = seat.partitions.set_of(entry.stream) else {
-            continue;
+/// A replica set and its leader epoch.
+type SetEpoch = (SetId, LeaderEpoch);
+
+impl Replicator {
+    /// Appends the entries of a frame. The frame is confirmed after the next flush, so every set of
+    /// which anything was skipped is refused first: a follower confirms only what it has stored.
+    pub(super) fn on_entries(
+        &mut self,
+        from: NodeId,
+        entries: &Entries,
+        seat: &mut Seat<'_>,
+        now: Now,
+    ) -> Result<(), Trouble> {
+        if entries.version > self.version && !planted!(self, UnknownPassedOver) {
+            return Err(Trouble::Later);
+        }
+        let payloads = match entries.payloads.as_slice() {
+            [one] => one.clone(),
+            several => Bytes::from(several.concat()),
         };
-        let set = SetId(set.0);
-        if !follows(set) || gaps.contains(&set) {
-            continue;
+        let mut rest = &payloads[..];
+        let runs = entries.sets.iter();
+        let mut named =
+            runs.flat_map(|it| std::iter::repeat_n((it.set, it.epoch), it.count as usize));
+        let mut refused = BTreeSet::new();
+        for row in entries.rows.chunks(Entry::ROW_BYTES) {
+            let length = Entry::payload_bytes(row).ok_or(Trouble::Malformed)?;
+            let (payload, behind) = rest.split_at_checked(length).ok_or(Trouble::Malformed)?;
+            rest = behind;
+            let entry = Entry::received(row, payload).ok_or(Trouble::Malformed)?;
+            let subject = (entry.stream, named.next());
+            self.store(from, subject, seat, &mut refused, |seat| {
+                let followed = seat
+                    .partitions
+                    .follow(seat.journal, &entry, entries.group, now)?;
+                Ok(followed != Followed::Gap)
+            })?;
         }
-        match seat
-            .partitions
-            .follow(seat.journal, &entry, entries.group, now)
+        for (stream, start) in &entries.starts {
+            self.store(from, (*stream, named.next()), seat, &mut refused, |seat| {
+                seat.partitions
+                    .follow_start(seat.journal, *stream, *start)?;
+                Ok(true)
+            })?;
+        }
+        if !rest.is_empty() {
+            return Err(Trouble::Malformed);
+        }
+        if let Some(link) = self.links.get_mut(&from) {
+            let is_known = planted!(self, RepetitionConfirmed) && entries.rows.is_empty();
+            let newest = seat.journal.newest_staged();
+            link.receiving
+                .took(if is_known { Sequence(0) } else { newest });
+        }
+        Ok(())
+    }
+
+    /// Stores one entry or log start offset of a partition, which the leader has in the set
+    /// `named`. `write` returns false if the local log does not continue there.
+    fn store(
+        &mut self,
+        from: NodeId,
+        (stream, named): (StreamId, Option<SetEpoch>),
+        seat: &mut Seat<'_>,
+        refused: &mut BTreeSet<SetEpoch>,
+        write: impl FnOnce(&mut Seat<'_>) -> Result<bool, LogError>,
+    ) -> Result<(), Trouble> {
+        let set = seat.partitions.set_of(stream).map(|set| SetId(set.0));
+        let followed = set.and_then(|set| Some((set, self.follows(from, set)?)));
+        if let Some(local) = followed.filter(|local| named.is_none_or(|named| named == *local)) {
+            let is_stored = match write(seat) {
+                Ok(is_stored) => is_stored,
+                Err(error) => self.on_log_error(local.0, error).map(|()| false)?,
+            };
+            if !is_stored && refused.insert(local) {
+                self.refuse(from, local);
+            }
+            return Ok(());
+        }
+        if planted!(self, SkippedConfirmed) {
+            return Ok(());
+        }
+        // The partition is deleted here or in another set already, or its set is not followed.
+        let skipped = match (named, set) {
+            (Some(named), _) => vec![named],
+            (None, Some(set)) => self.unnamed_sets(from, set),
+            (None, None) => Vec::new(),
+        };
+        for skipped in skipped {
+            if refused.insert(skipped) {
+                self.refuse(from, skipped);
+            }
+        }
+        Ok(())
+    }
+
+    /// A leader below metadata level 8 does not name its sets. If the partition is in a set that
+    /// this leader has not compared yet, it may have come from any set that is followed from it.
+    fn unnamed_sets(&self, from: NodeId, local: SetId) -> Vec<SetEpoch> {
+        let is_new = matches!(
+            self.roles.get(&local),
+            Some(Role::Follows { leader, is_compared: false, .. }) if *leader == Some(from)
+        );
+        let sets = self.roles.keys().filter(|_| is_new);
+        let followed = sets.filter_map(|set| Some((*set, self.follows(from, *set)?)));
+        followed.collect()
+    }
+
+    /// Tells the leader that later confirmations do not count for this set, and takes none of its
+    /// entries until the logs have been compared again.
+    pub(super) fn refuse(&mut self, leader: NodeId, (set, epoch): SetEpoch) {
+        if self.follows(leader, set) == Some(epoch)
+            && let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set)
         {
-            Ok(Followed::Taken | Followed::Known) => {}
-            Ok(Followed::Gap) => gaps.push(set),
-            // What comes behind it may give room, and must not wait for that.
-            Err(LogError::Journal(JournalError::Full)) => gaps.push(set),
-            Err(LogError::Journal(_)) => return Err(Trouble::Later),
-            Err(_) => return Err(Trouble::Malformed),
+            *is_aligned = false;
         }
+        self.out.push((leader, Frame::Refused { set, epoch }));
     }
-    for (stream, start) in &entries.starts {
-        let set = seat.partitions.set_of(*stream).map(|set| SetId(set.0));
-        if set.is_some_and(|set| follows(set) && !gaps.contains(&set)) {
-            let trimmed = seat.partitions.follow_start(seat.journal, *stream, *start);
-            trimmed.map_err(|_| Trouble::Later)?;
+
+    /// Decides about an error of the local log. Only a busy journal holds up the link. After any
+    /// other error the caller refuses the one set, so that the others go on.
+    pub(super) fn on_log_error(&mut self, set: SetId, error: LogError) -> Result<(), Trouble> {
+        match error {
+            LogError::Journal(JournalError::Busy) => return Err(Trouble::Later),
+            // The shard reports a full or failed journal once, for all of its sets.
+            LogError::Journal(
+                JournalError::Full | JournalError::Stopped | JournalError::Device(_),
+            ) => {}
+            _ => self.errors.push((set, error)),
         }
-    }
-    match rest.is_empty() {
-        true => Ok(()),
-        false => Err(Trouble::Malformed),
+        Ok(())
     }
 }

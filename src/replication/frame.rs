@@ -10,25 +10,36 @@ use crate::log::{History, LeaderEpoch, Offset};
 /// The most histories of partitions in one frame.
 pub const HISTORIES_MAX: usize = 2_000;
 
+/// First bytes of the frames that metadata level 8 has extended, and of their older forms.
+const BEGIN: [u8; 2] = [1, 10];
+const HOLDS: [u8; 2] = [2, 9];
+const ENTRIES: [u8; 2] = [4, 8];
+
 /// One message of a link. Those of one direction arrive in order, each once.
+///
+/// A `version` is that of the sender's metadata. The receiver handles the frame only when its own
+/// is at least as new. It is `None` while some node is below metadata level 8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// From a leader: what have you of this set? `round` distinguishes it from questions before.
+    /// From the leader: asks for the follower's offsets and leader epochs of a set. `round`
+    /// distinguishes the request from earlier ones.
     Begin {
         set: SetId,
         epoch: LeaderEpoch,
         round: u64,
+        version: Option<u64>,
     },
-    /// From a follower: this, and more is to come unless `is_last`.
+    /// The response to `Begin`, in chunks. `is_last` marks the final chunk.
     Holds {
         set: SetId,
         epoch: LeaderEpoch,
         round: u64,
+        version: Option<u64>,
         histories: Vec<History>,
         is_last: bool,
     },
-    /// From the leader: these partitions begin and end elsewhere. What they have then is committed
-    /// with `group`. `version` as for entries.
+    /// From the leader: the log start offset of these partitions, and where to truncate them. What
+    /// remains is committed with `group`.
     Align {
         set: SetId,
         epoch: LeaderEpoch,
@@ -36,14 +47,15 @@ pub enum Frame {
         group: Sequence,
         ends: Vec<(StreamId, Offset, Offset)>,
     },
-    /// Entries in the leader's order, up to this group of its journal.
+    /// From the leader: entries in the order of its journal.
     Entries(Entries),
-    /// From a follower: how many frames of entries it has on its disk, of all that came over this
-    /// link. It counts frames and not groups, because a group may come in several frames.
+    /// From a follower: how many `Entries` frames of this link it has flushed or refused. It counts
+    /// frames and not write groups, because a group may come in several frames.
     Confirmed { frames: u64 },
-    /// From a follower: it follows another leader, or something is missing: begin anew.
+    /// From a follower: it has skipped entries of this set, or will. The leader must compare the
+    /// logs again before any later `Confirmed` counts for the set.
     Refused { set: SetId, epoch: LeaderEpoch },
-    /// From the leader: everything of the set up to this group is on enough replicas.
+    /// From the leader: the set is committed up to this write group of its journal.
     Committed {
         set: SetId,
         epoch: LeaderEpoch,
@@ -54,16 +66,87 @@ pub enum Frame {
 /// Entries with their payloads, not copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entries {
-    /// The follower sees them once this group of the leader's journal is committed.
+    /// The entries become visible once this write group of the leader's journal is committed.
     pub group: Sequence,
-    /// That of the leader's metadata: one who knows less waits, or it would miss partitions.
+    /// The version of the leader's metadata.
     pub version: u64,
-    /// Partitions of which the leader has given up the beginning, and where they begin since.
+    /// The replica set of each row, and then of each of `starts`, as the leader knows it. Empty
+    /// below metadata level 8.
+    pub sets: Vec<SetRun>,
+    /// New log start offsets.
     pub starts: Vec<(StreamId, Offset)>,
-    /// `Entry::ROW_BYTES` for each.
+    /// `Entry::ROW_BYTES` for each entry.
     pub rows: Vec<u8>,
     /// One behind the other; neighbours of a write group are one piece.
     pub payloads: Vec<Bytes>,
+}
+
+/// Consecutive rows or log start offsets of one replica set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetRun {
+    pub set: SetId,
+    pub epoch: LeaderEpoch,
+    pub count: u32,
+}
+
+impl Entries {
+    /// Names the set of the next `count` rows or log start offsets.
+    pub(super) fn name_set(&mut self, set: SetId, epoch: LeaderEpoch, count: usize) {
+        let count = count as u32;
+        match self.sets.last_mut() {
+            Some(last) if last.set == set => last.count += count,
+            _ => self.sets.push(SetRun { set, epoch, count }),
+        }
+    }
+
+    fn encode(&self) -> Vec<Bytes> {
+        let mut out = Out::default();
+        out.u8(ENTRIES[usize::from(!self.sets.is_empty())]);
+        out.u64(self.group.0);
+        out.u64(self.version);
+        if !self.sets.is_empty() {
+            out.u32(self.sets.len() as u32);
+        }
+        for run in &self.sets {
+            out.u32(run.set.0);
+            out.u32(run.epoch.0 as u32);
+            out.u32(run.count);
+        }
+        out.u32(self.starts.len() as u32);
+        let starts = self.starts.iter();
+        starts.for_each(|(stream, start)| write_place(*stream, *start, &mut out));
+        out.bytes(&self.rows);
+        let payloads = self.payloads.iter().cloned();
+        std::iter::once(out.0.into()).chain(payloads).collect()
+    }
+
+    fn decode(frame: &Bytes) -> Option<Self> {
+        let mut bytes = In(frame);
+        let names_sets = bytes.u8()? == ENTRIES[1];
+        let (group, version) = (Sequence(bytes.u64()?), bytes.u64()?);
+        let count = if names_sets { bytes.u32()? } else { 0 };
+        let sets = (0..count).map(|_| {
+            let (set, epoch) = (SetId(bytes.u32()?), LeaderEpoch(bytes.u32()? as i32));
+            let count = bytes.u32()?;
+            Some(SetRun { set, epoch, count })
+        });
+        let sets: Vec<SetRun> = sets.collect::<Option<_>>()?;
+        let count = bytes.u32()?;
+        let starts = (0..count).map(|_| Some((StreamId(bytes.u64()?), offset(&mut bytes)?)));
+        let starts: Vec<_> = starts.collect::<Option<_>>()?;
+        let rows = bytes.bytes()?.to_vec();
+        let named: usize = sets.iter().map(|run| run.count as usize).sum();
+        let is_whole = rows.len().is_multiple_of(Entry::ROW_BYTES)
+            && (!names_sets || named == rows.len() / Entry::ROW_BYTES + starts.len());
+        is_whole.then(|| Self {
+            group,
+            version,
+            sets,
+            starts,
+            rows,
+            payloads: vec![frame.slice(frame.len() - bytes.0.len()..)],
+        })
+    }
 }
 
 impl Frame {
@@ -71,19 +154,37 @@ impl Frame {
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Out::default();
         match self {
-            Self::Begin { set, epoch, round } => {
-                head(&mut out, 1, *set, *epoch);
+            Self::Begin {
+                set,
+                epoch,
+                round,
+                version,
+            } => {
+                head(
+                    &mut out,
+                    BEGIN[usize::from(version.is_some())],
+                    *set,
+                    *epoch,
+                );
                 out.u64(*round);
+                version.iter().for_each(|version| out.u64(*version));
             }
             Self::Holds {
                 set,
                 epoch,
                 round,
+                version,
                 histories,
                 is_last,
             } => {
-                head(&mut out, 2, *set, *epoch);
+                head(
+                    &mut out,
+                    HOLDS[usize::from(version.is_some())],
+                    *set,
+                    *epoch,
+                );
                 out.u64(*round);
+                version.iter().for_each(|version| out.u64(*version));
                 out.u8(u8::from(*is_last));
                 out.u32(histories.len() as u32);
                 let all = histories.iter();
@@ -105,17 +206,7 @@ impl Frame {
                     out.u64(end.0 as u64);
                 }
             }
-            Self::Entries(entries) => {
-                out.u8(4);
-                out.u64(entries.group.0);
-                out.u64(entries.version);
-                out.u32(entries.starts.len() as u32);
-                let starts = entries.starts.iter();
-                starts.for_each(|(stream, start)| write_place(*stream, *start, &mut out));
-                out.bytes(&entries.rows);
-                let payloads = entries.payloads.iter().cloned();
-                return std::iter::once(out.0.into()).chain(payloads).collect();
-            }
+            Self::Entries(entries) => return entries.encode(),
             Self::Confirmed { frames } => {
                 out.u8(5);
                 out.u64(*frames);
@@ -133,22 +224,8 @@ impl Frame {
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let mut bytes = In(frame);
         let kind = bytes.u8()?;
-        if kind == 4 {
-            let (group, version) = (Sequence(bytes.u64()?), bytes.u64()?);
-            let count = bytes.u32()?;
-            let starts = (0..count).map(|_| Some((StreamId(bytes.u64()?), offset(&mut bytes)?)));
-            let starts = starts.collect::<Option<_>>()?;
-            let rows = bytes.bytes()?.to_vec();
-            let payloads = frame.slice(frame.len() - bytes.0.len()..);
-            let is_whole = rows.len().is_multiple_of(Entry::ROW_BYTES);
-            let payloads = vec![payloads];
-            return is_whole.then_some(Self::Entries(Entries {
-                group,
-                version,
-                starts,
-                rows,
-                payloads,
-            }));
+        if ENTRIES.contains(&kind) {
+            return Entries::decode(frame).map(Self::Entries);
         }
         let frame = match kind {
             5 => Self::Confirmed {
@@ -166,14 +243,23 @@ impl Frame {
 }
 
 fn of_set(kind: u8, (set, epoch): (SetId, LeaderEpoch), bytes: &mut In<'_>) -> Option<Frame> {
+    let version_if = |is_sent: bool, bytes: &mut In<'_>| {
+        if is_sent {
+            bytes.u64().map(Some)
+        } else {
+            Some(None)
+        }
+    };
     Some(match kind {
-        1 => Frame::Begin {
+        _ if BEGIN.contains(&kind) => Frame::Begin {
             set,
             epoch,
             round: bytes.u64()?,
+            version: version_if(kind == BEGIN[1], bytes)?,
         },
-        2 => {
+        _ if HOLDS.contains(&kind) => {
             let round = bytes.u64()?;
+            let version = version_if(kind == HOLDS[1], bytes)?;
             let is_last = bytes.u8()? != 0;
             let count = bytes.u32()?;
             let histories = (0..count).map(|_| read_history(bytes));
@@ -181,6 +267,7 @@ fn of_set(kind: u8, (set, epoch): (SetId, LeaderEpoch), bytes: &mut In<'_>) -> O
                 set,
                 epoch,
                 round,
+                version,
                 histories: histories.collect::<Option<_>>()?,
                 is_last,
             }
@@ -254,7 +341,7 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    fn all() -> Vec<Frame> {
+    fn all(version: Option<u64>) -> Vec<Frame> {
         let (set, epoch) = (SetId(3), LeaderEpoch(9));
         let history = History {
             stream: StreamId(20),
@@ -267,11 +354,13 @@ mod tests {
                 set,
                 epoch,
                 round: 4,
+                version,
             },
             Frame::Holds {
                 set,
                 epoch,
                 round: 4,
+                version,
                 histories: vec![history.clone(), history],
                 is_last: true,
             },
@@ -285,6 +374,11 @@ mod tests {
             Frame::Entries(Entries {
                 group: Sequence(8),
                 version: 5,
+                sets: Vec::from_iter(version.map(|_| SetRun {
+                    set,
+                    epoch,
+                    count: 3,
+                })),
                 starts: vec![(StreamId(20), Offset(6))],
                 rows: vec![7; 2 * Entry::ROW_BYTES],
                 payloads: vec![Bytes::from_static(b"payload")],
@@ -302,7 +396,7 @@ mod tests {
     #[test]
     fn a_frame_survives_its_bytes_and_spoilt_ones_are_refused_or_read_otherwise() {
         let mut random = Random::with_seed(3);
-        for frame in all() {
+        for frame in [all(None), all(Some(5))].concat() {
             let bytes = frame.encode().concat();
             assert_eq!(Frame::decode(&bytes.clone().into()), Some(frame));
             for _ in 0..2_000 {

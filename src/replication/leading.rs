@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::replicator::Wish;
+use super::throttle::Window;
 use crate::base::{NodeId, Span, Ticks};
 use crate::cluster::{ReplicaSet, SetId};
 use crate::journal::{Sequence, StreamId};
 use crate::log::{History, Offset};
 
-/// A follower that confirms nothing for longer is not waited for any more.
+/// A follower that makes no progress for this long is removed from the ISR.
 const SILENCE_MAX: Span = Span::millis(1_500);
 
 /// A set that this shard leads.
@@ -21,9 +23,14 @@ pub struct Led {
     pub committed: Sequence,
     /// What each follower was told of that.
     pub told: BTreeMap<NodeId, Sequence>,
-    /// Replicas that were proposed: nothing is committed without them from then on.
+    /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
     pub entering: BTreeSet<NodeId>,
-    /// Since when a follower compares, or is filled.
+    /// Replicas that were found to lack committed records. They are to lose their place in the ISR
+    /// and among the eligible leaders, as soon as no other proposal is pending.
+    pub incomplete: BTreeSet<NodeId>,
+    /// Since when this leader has had no link to followers that could commit without it.
+    pub isolated_since: Option<Ticks>,
+    /// Since when a follower is being compared, or is catching up.
     pub unready: BTreeMap<NodeId, Ticks>,
     /// The version of the set for which a change was proposed.
     pub asked: Option<u32>,
@@ -33,8 +40,11 @@ pub struct Led {
 
 impl Led {
     pub fn new(set: Arc<ReplicaSet>) -> Self {
+        assert_leader_is_in_sync(&set);
         Self {
             set,
+            incomplete: BTreeSet::new(),
+            isolated_since: None,
             reached: BTreeMap::new(),
             committed: Sequence(0),
             told: BTreeMap::new(),
@@ -48,11 +58,29 @@ impl Led {
     /// The quorum has changed the set, and this node leads on.
     pub fn changed(&mut self, set: &Arc<ReplicaSet>) {
         if set.version != self.set.version {
+            assert_leader_is_in_sync(set);
+            assert_eq!(set.epoch, self.set.epoch, "a new epoch needs a new state");
             self.entering.clear();
             self.asked = None;
             self.is_refused = false;
             self.set = set.clone();
         }
+    }
+
+    /// Returns the version of the set for a new proposal, or None while another is pending.
+    pub fn begin_proposal(&mut self) -> Option<u32> {
+        let version = self.set.version;
+        (self.asked.replace(version) != Some(version)).then_some(version)
+    }
+
+    /// Returns the proposal to remove a replica from the ISR, or None while another is pending.
+    pub fn propose_shrink(&mut self, node: NodeId) -> Option<Wish> {
+        Some(Wish::Leave {
+            set: self.set.id,
+            version: self.begin_proposal()?,
+            node,
+            has_lost: self.incomplete.contains(&node),
+        })
     }
 
     /// How soon a follower needs what it lacks of this set.
@@ -72,6 +100,11 @@ impl Led {
         if !self.set.has_minimum() {
             return false;
         }
+        assert!(
+            self.committed <= flushed,
+            "committed beyond the leader's flush: {:?} > {flushed:?}",
+            self.committed
+        );
         let own = self.set.leader;
         let others = self.set.in_sync.iter().chain(&self.entering);
         let others = others.filter(|node| Some(**node) != own);
@@ -81,6 +114,11 @@ impl Led {
         self.committed = self.committed.max(all);
         moves
     }
+}
+
+fn assert_leader_is_in_sync(set: &ReplicaSet) {
+    let is_in_sync = set.leader.is_some_and(|leader| set.is_in_sync(leader));
+    assert!(is_in_sync, "the leader is not in the ISR: {set:?}");
 }
 
 /// The order in which a follower gets what it lacks of the sets that one link carries.
@@ -114,6 +152,9 @@ pub struct Sending {
     /// Those that it has not: of which group each is, its bytes, and when it was sent.
     pub owed: VecDeque<(Sequence, usize, Ticks)>,
     pub owed_bytes: usize,
+    /// When the follower last confirmed a frame.
+    progressed: Ticks,
+    pub catch_up: Window,
     pub sets: BTreeMap<SetId, Phase>,
 }
 
@@ -124,6 +165,8 @@ impl Sending {
             confirmed: 0,
             owed: VecDeque::new(),
             owed_bytes: 0,
+            progressed: Ticks(0),
+            catch_up: Window::default(),
             sets: BTreeMap::new(),
         }
     }
@@ -140,18 +183,26 @@ impl Sending {
     }
 
     pub fn owe(&mut self, group: Sequence, bytes: usize, now: Ticks) {
+        let last = self.owed.back().map_or(group, |last| last.0);
+        assert!(last <= group, "write groups go back: {last:?} -> {group:?}");
         self.owed.push_back((group, bytes, now));
         self.owed_bytes += bytes;
     }
 
+    pub fn frames_sent(&self) -> u64 {
+        self.confirmed + self.owed.len() as u64
+    }
+
     /// The follower has this number of frames on its disk. Returns the group of the last one.
-    pub fn confirmed(&mut self, frames: u64) -> Option<Sequence> {
+    pub fn confirmed(&mut self, frames: u64, now: Ticks) -> Option<Sequence> {
+        self.catch_up.on_acknowledged(frames, now);
         let mut last = None;
         while self.confirmed < frames
             && let Some((group, bytes, _)) = self.owed.pop_front()
         {
             self.confirmed += 1;
             self.owed_bytes -= bytes;
+            self.progressed = now;
             last = Some(group);
         }
         last
@@ -170,10 +221,10 @@ impl Sending {
         self.owed.front().map(|(_, _, since)| *since)
     }
 
-    /// True if the follower has confirmed nothing that it owes for too long. `unready`: since when
-    /// it compares or is filled.
+    /// True if the follower has made no progress for too long. A long queue alone only slows
+    /// producers down. `unready`: since when it is being compared or is catching up.
     pub fn is_late(&self, unready: Option<Ticks>, now: Ticks) -> bool {
-        let waits_since = unready.or(self.waits_since());
+        let waits_since = unready.or(self.waits_since().map(|since| since.max(self.progressed)));
         waits_since.is_some_and(|since| now.since(since) >= SILENCE_MAX)
     }
 }

@@ -31,11 +31,13 @@ pub mod replicator;
 mod comparing;
 mod following;
 mod health;
+mod isr;
 mod leading;
 mod mending;
 mod readings;
 mod resting;
 mod sending;
+mod throttle;
 
 /// Mistakes that the tests must catch.
 #[cfg(test)]
@@ -87,6 +89,8 @@ pub enum Plant {
     StreamUsedAgain,
     /// Late records of a former leader overwrite those of the present one.
     LateFrameCuts,
+    /// A follower confirms entries that it has skipped, as their partition has changed its set.
+    SkippedConfirmed,
 }
 
 #[cfg(test)]
@@ -95,3 +99,4 @@ mod tests;
 pub use frame::Frame;
 pub use health::{Health, Pulse};
 pub use replicator::{Replicator, Seat, Wish};
+pub use throttle::{FOLLOWER_RATE, LEADER_RATE};

@@ -83,7 +83,7 @@ mod tests {
         let now = Ticks(0) + Span::seconds(4);
 
         let before = Lag::of(&sending, now);
-        sending.confirmed(1);
+        sending.confirmed(1, now);
         let after = Lag::of(&sending, now);
 
         let lag = |owed_bytes, seconds| Lag {

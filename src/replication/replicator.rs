@@ -3,20 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::following::{Receiving, Trouble, take};
-use super::frame::{Entries, Frame};
+use super::following::{Receiving, Trouble};
+use super::frame::Frame;
 use super::leading::{Led, Phase, Sending};
 use super::resting::Resting;
-use crate::base::{NodeId, Now, ShardId, Span, Ticks, is_planted};
-use crate::cluster::{Metadata, ReplicaSet, SetId};
+use super::throttle::Throttle;
+use crate::base::{NodeId, Now, ShardId, Ticks, is_planted};
+use crate::cluster::{Metadata, REPAIR_LEVEL, ReplicaSet, SetId};
 use crate::journal::{Journal, ReadToken, Sequence, StreamId};
-use crate::log::{AckToken, LeaderEpoch, Partitions, SetNumber};
+use crate::log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
 
 /// Reads of this room are numbered from here on, those of others from 1.
 pub const FIRST_READ: u64 = 1 << 63;
-
-/// A lost link that is not back after this is not waited for any more.
-const LINK_LOST_MAX: Span = Span::millis(100);
 
 /// What a shard has: its journal and its partitions.
 pub struct Seat<'a> {
@@ -41,8 +39,14 @@ pub enum Wish {
         /// It lacks what it had confirmed, and must not lead before it has that again.
         has_lost: bool,
     },
-    /// Its leader in this epoch lacks what is committed.
-    Distrust { set: SetId, epoch: LeaderEpoch },
+    /// The leader of this epoch lacks records that this replica has, and another is to lead.
+    Distrust {
+        set: SetId,
+        epoch: LeaderEpoch,
+        /// The records are below the high watermark. Otherwise they were on the disk at the start,
+        /// and may never have been acknowledged.
+        is_committed: bool,
+    },
     /// This shard leads it in this epoch, and has lost a part of it, which `to` has.
     Resign {
         set: SetId,
@@ -60,6 +64,8 @@ pub enum Role {
         epoch: LeaderEpoch,
         /// What is here agrees with the leader: its entries may follow.
         is_aligned: bool,
+        /// The leader has asked for this replica's log in this epoch, so it knows the set.
+        is_compared: bool,
         /// All that is committed is here: it is in sync, or was the last to leave.
         has_all: bool,
     },
@@ -75,12 +81,14 @@ pub struct Link {
     pub receiving: Receiving,
 }
 
-/// All of it.
+/// Replication state of one shard: its role in each replica set, and its links to peers.
 pub struct Replicator {
     pub(super) own: NodeId,
     pub(super) shard: ShardId,
     /// Of the metadata.
     pub(super) version: u64,
+    /// Every node understands the frames of metadata level 8.
+    pub(super) has_new_frames: bool,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// Nodes that are about to stop: they enter no set.
     pub(super) leaving: BTreeSet<NodeId>,
@@ -94,6 +102,11 @@ pub struct Replicator {
     /// How often this shard has begun to lead a set.
     pub(super) led: u64,
     pub(super) resting: Resting,
+    pub(super) throttle: Throttle,
+    /// Nodes that are registered and not fenced.
+    pub(super) live: BTreeSet<NodeId>,
+    /// Errors of the local log that made this follower refuse a set, until they are logged.
+    pub(super) errors: Vec<(SetId, LogError)>,
     #[cfg(test)]
     pub plant: Option<super::Plant>,
 }
@@ -104,6 +117,7 @@ impl Replicator {
             own,
             shard,
             version: 0,
+            has_new_frames: false,
             roles: BTreeMap::new(),
             leaving: BTreeSet::new(),
             links: BTreeMap::new(),
@@ -114,6 +128,9 @@ impl Replicator {
             wishes: Vec::new(),
             led: 0,
             resting: Resting::default(),
+            throttle: Throttle::default(),
+            live: BTreeSet::new(),
+            errors: Vec::new(),
             #[cfg(test)]
             plant: None,
         }
@@ -141,6 +158,22 @@ impl Replicator {
         std::mem::take(&mut self.wishes)
     }
 
+    /// Returns the errors for which this follower has refused a set since the last call.
+    pub fn errors(&mut self) -> Vec<(SetId, LogError)> {
+        std::mem::take(&mut self.errors)
+    }
+
+    /// Sets the leader's and the follower's throttle rate of the static configuration. Dynamic
+    /// values in the metadata take precedence.
+    pub fn set_static_rates(&mut self, rates: [Option<i64>; 2]) {
+        self.throttle.static_rates = rates;
+    }
+
+    /// The version that `Begin` and `Holds` carry.
+    pub(super) fn frame_version(&self) -> Option<u64> {
+        self.has_new_frames.then_some(self.version)
+    }
+
     /// True if this shard leads the set, and enough replicas are in sync to commit.
     pub fn can_commit(&self, set: SetId) -> bool {
         matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.has_minimum())
@@ -156,6 +189,10 @@ impl Replicator {
     /// who waited for a leader that this shard is not any more.
     pub fn metadata_changed(&mut self, metadata: &Metadata, seat: &mut Seat<'_>) -> Vec<AckToken> {
         self.version = metadata.version();
+        self.has_new_frames = metadata.level() >= REPAIR_LEVEL;
+        let nodes = metadata.nodes().map(|(node, _)| node);
+        self.live = nodes.filter(|node| metadata.is_there(*node)).collect();
+        self.throttle.on_metadata(metadata, self.own);
         self.note_resting(metadata);
         let mut refused = Vec::new();
         for set in metadata.sets() {
@@ -222,6 +259,7 @@ impl Replicator {
                 leader: set.leader,
                 epoch: set.epoch,
                 is_aligned: false,
+                is_compared: false,
                 has_all: set.may_lead(self.own),
             },
         };
@@ -254,7 +292,7 @@ impl Replicator {
             // Its disk may be another by now.
             led.reached.remove(&node);
         }
-        let epoch = led.set.epoch;
+        let (epoch, version) = (led.set.epoch, self.has_new_frames.then_some(self.version));
         let is_replica = node != self.own && led.set.nodes.contains(&node);
         if let Some(link) = self
             .links
@@ -265,7 +303,15 @@ impl Replicator {
             let round = self.rounds;
             let asked = Phase::Asked(round, Vec::new());
             link.sending.sets.insert(set, asked);
-            self.out.push((node, Frame::Begin { set, epoch, round }));
+            self.out.push((
+                node,
+                Frame::Begin {
+                    set,
+                    epoch,
+                    round,
+                    version,
+                },
+            ));
         }
     }
 
@@ -337,13 +383,28 @@ impl Replicator {
         now: Now,
     ) -> Result<(), Trouble> {
         match frame {
-            Frame::Begin { set, epoch, round } => self.asked(from, (*set, *epoch, *round), seat),
+            // Until both sides agree on the partitions of a set, one would seem to have lost some.
+            Frame::Begin { version, .. } | Frame::Holds { version, .. }
+                if *version > Some(self.version) =>
+            {
+                Err(Trouble::Later)
+            }
+            // The set was deleted since.
+            Frame::Begin { set, version, .. }
+                if version.is_some() && !self.roles.contains_key(set) =>
+            {
+                Ok(())
+            }
+            Frame::Begin {
+                set, epoch, round, ..
+            } => self.asked(from, (*set, *epoch, *round), seat),
             Frame::Holds {
                 set,
                 epoch,
                 round,
                 histories,
                 is_last,
+                ..
             } => {
                 self.held(from, (*set, *epoch, *round), histories, *is_last, seat);
                 Ok(())
@@ -355,25 +416,10 @@ impl Replicator {
                 group,
                 ends,
             } => self.align(from, (*set, *epoch, *version), *group, ends, seat),
-            Frame::Entries(entries) => self.entries(from, entries, seat, now),
-            Frame::Confirmed { frames } => {
-                if let Some(link) = self.links.get_mut(&from) {
-                    let last = link.sending.confirmed(*frames);
-                    if planted!(self, GroupConfirmedWhole) {
-                        let owed = link.sending.owed.iter();
-                        let same = owed.take_while(|owed| Some(owed.0) == last).count();
-                        link.sending.confirmed(frames + same as u64);
-                    }
-                }
-                Ok(())
-            }
+            Frame::Entries(entries) => self.on_entries(from, entries, seat, now),
+            Frame::Confirmed { frames } => self.on_confirmed(from, *frames, now),
             Frame::Refused { set, epoch } => {
-                if matches!(self.roles.get(set), Some(Role::Leads(led)) if led.set.epoch == *epoch)
-                    && let Some(link) = self.links.get_mut(&from)
-                {
-                    // Asked again by `tick`.
-                    link.sending.sets.remove(set);
-                }
+                self.on_refused(from, *set, *epoch);
                 Ok(())
             }
             Frame::Committed { set, epoch, group } => {
@@ -385,8 +431,35 @@ impl Replicator {
         }
     }
 
+    fn on_confirmed(&mut self, from: NodeId, frames: u64, now: Now) -> Result<(), Trouble> {
+        let confirms_group = planted!(self, GroupConfirmedWhole);
+        let Some(Link { sending, .. }) = self.links.get_mut(&from) else {
+            return Ok(());
+        };
+        if frames > sending.frames_sent() {
+            return Err(Trouble::Malformed);
+        }
+        let last = sending.confirmed(frames, now.ticks);
+        if confirms_group {
+            let same = sending.owed.iter().take_while(|owed| Some(owed.0) == last);
+            sending.confirmed(frames + same.count() as u64, now.ticks);
+        }
+        Ok(())
+    }
+
+    fn on_refused(&mut self, from: NodeId, set: SetId, epoch: LeaderEpoch) {
+        let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
+        // A refusal that arrives during a comparison is about entries that were sent before it.
+        if let Some(Link { sending, .. }) = self.links.get_mut(&from).filter(|_| leads)
+            && !matches!(sending.sets.get(&set), Some(Phase::Asked(..)))
+        {
+            // `tick` begins the next comparison.
+            sending.sets.remove(&set);
+        }
+    }
+
     /// The epoch in which this shard follows `leader`, once both agree on what it has.
-    fn follows(&self, leader: NodeId, set: SetId) -> Option<LeaderEpoch> {
+    pub(super) fn follows(&self, leader: NodeId, set: SetId) -> Option<LeaderEpoch> {
         match self.roles.get(&set)? {
             Role::Follows {
                 leader: Some(own),
@@ -404,39 +477,6 @@ impl Replicator {
             Role::Leads(led) => Some(led.set.epoch),
             Role::Follows { epoch, .. } => Some(*epoch),
         }
-    }
-
-    fn entries(
-        &mut self,
-        from: NodeId,
-        entries: &Entries,
-        seat: &mut Seat<'_>,
-        now: Now,
-    ) -> Result<(), Trouble> {
-        if entries.version > self.version && !planted!(self, UnknownPassedOver) {
-            return Err(Trouble::Later);
-        }
-        let mut gaps = Vec::new();
-        let follows = |set| self.follows(from, set).is_some();
-        take(entries, seat, follows, now, &mut gaps)?;
-        for set in gaps {
-            if let Some(Role::Follows {
-                epoch, is_aligned, ..
-            }) = self.roles.get_mut(&set)
-            {
-                *is_aligned = false;
-                let epoch = *epoch;
-                self.out.push((from, Frame::Refused { set, epoch }));
-            }
-        }
-        if let Some(link) = self.links.get_mut(&from) {
-            let is_known = planted!(self, RepetitionConfirmed) && entries.rows.is_empty();
-            link.receiving.took(match is_known {
-                true => Sequence(0),
-                false => seat.journal.newest_staged(),
-            });
-        }
-        Ok(())
     }
 
     /// Once a turn, after the journal has moved: sends what was sealed, confirms what was flushed,
@@ -461,136 +501,5 @@ impl Replicator {
         }
         self.commit(seat);
         broken
-    }
-
-    fn commit(&mut self, seat: &mut Seat<'_>) {
-        let flushed = seat.journal.flushed();
-        let sent_counts = planted!(self, SentCounts);
-        let passes_mark = planted!(self, MarkPassedOver);
-        let forgets_entrant = planted!(self, EntrantForgotten);
-        for (id, role) in &mut self.roles {
-            let Role::Leads(led) = role else { continue };
-            for (node, link) in &self.links {
-                let reached = match sent_counts {
-                    true => link.sending.sent,
-                    false => link.sending.reached(),
-                };
-                if let Some(Phase::Live(mark)) = link.sending.sets.get(id)
-                    && (reached >= *mark || passes_mark)
-                {
-                    let known = led.reached.entry(*node).or_default();
-                    *known = reached.max(*known);
-                }
-            }
-            if led.commit(flushed) {
-                seat.partitions.commit_set(SetNumber(id.0), led.committed);
-            }
-            let enters = |node: &&NodeId| {
-                let link = self.links.get(node).map(|link| &link.sending);
-                let phase = link.and_then(|it| it.sets.get(id));
-                let is_in = led.set.is_in_sync(**node) || led.entering.contains(node);
-                let stays = !self.leaving.contains(node);
-                let has_all = led.reached.get(node).is_some_and(|it| *it >= led.committed);
-                !is_in && stays && has_all && matches!(phase, Some(Phase::Live(_)))
-            };
-            let next = led.set.nodes.iter().find(enters).copied();
-            if let Some(node) = next.filter(|_| led.asked != Some(led.set.version)) {
-                led.asked = Some(led.set.version);
-                if !forgets_entrant {
-                    led.entering.insert(node);
-                }
-                self.wishes.push(Wish::Enter {
-                    set: *id,
-                    version: led.set.version,
-                    node,
-                });
-            }
-        }
-    }
-
-    /// The quorum did not do what was wished for; if that still holds, `tick` lets it be wished for
-    /// again.
-    pub fn refused(&mut self, wish: Wish) {
-        let (Wish::Enter { set, .. }
-        | Wish::Leave { set, .. }
-        | Wish::Distrust { set, .. }
-        | Wish::Resign { set, .. }) = wish;
-        let Some(Role::Leads(led)) = self.roles.get_mut(&set) else {
-            return;
-        };
-        match wish {
-            Wish::Enter { version, node, .. } if version == led.set.version => {
-                led.is_refused = true;
-                led.entering.remove(&node);
-            }
-            Wish::Leave { version, .. } if version == led.set.version => led.is_refused = true,
-            Wish::Resign { epoch, .. } if epoch == led.set.epoch => led.is_refused = true,
-            _ => {}
-        }
-    }
-
-    /// Several times a second: gives up who is not waited for any more, asks anew where a
-    /// comparison came to nothing, and tells followers what is committed.
-    pub fn tick(&mut self, now: Now) {
-        let is_due = self.resting.is_due(now.ticks);
-        let mut begins = Vec::new();
-        let forgets_leaver = planted!(self, LeaverForgotten);
-        for (id, role) in &mut self.roles {
-            let Role::Leads(led) = role else { continue };
-            if std::mem::take(&mut led.is_refused) {
-                led.asked = None;
-            }
-            let set = led.set.clone();
-            let others = set.nodes.iter().copied().filter(|node| *node != self.own);
-            for node in others {
-                let link = self.links.get(&node);
-                let is_up = link.is_some_and(|link| link.is_up);
-                let phase = link.and_then(|link| link.sending.sets.get(id));
-                if is_up && phase.is_none() && (is_due || !self.resting.contains(node)) {
-                    begins.push((*id, node));
-                }
-                let is_live = matches!(phase, Some(Phase::Live(_)));
-                if is_live {
-                    led.unready.remove(&node);
-                } else {
-                    led.unready.entry(node).or_insert(now.ticks);
-                }
-                let unready = led.unready.get(&node).copied();
-                let is_lost = link.is_none_or(|link| is_lost(link, unready, now.ticks));
-                // If this one takes nothing itself, it gains nothing without the others.
-                let is_waited_for = led.set.is_in_sync(node) && !self.resting.contains(self.own);
-                if is_waited_for && is_lost && led.asked != Some(set.version) {
-                    led.asked = Some(set.version);
-                    if forgets_leaver {
-                        Arc::make_mut(&mut led.set)
-                            .in_sync
-                            .retain(|own| *own != node);
-                    }
-                    self.wishes.push(Wish::Leave {
-                        set: *id,
-                        version: set.version,
-                        node,
-                        has_lost: false,
-                    });
-                }
-                if is_live && led.told.get(&node) != Some(&led.committed) {
-                    led.told.insert(node, led.committed);
-                    let (set, epoch, group) = (*id, led.set.epoch, led.committed);
-                    self.out
-                        .push((node, Frame::Committed { set, epoch, group }));
-                }
-            }
-        }
-        for (set, node) in begins {
-            self.begin(set, node);
-        }
-    }
-}
-
-/// True if a follower is not waited for any more. `unready`: since when it compares or is filled.
-fn is_lost(link: &Link, unready: Option<Ticks>, now: Ticks) -> bool {
-    match link.is_up {
-        true => link.sending.is_late(unready, now),
-        false => now.since(link.since) >= LINK_LOST_MAX,
     }
 }

@@ -8,8 +8,8 @@ use super::replicator::{Replicator, Role, Seat};
 use crate::base::scale::scaled_in_tests;
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
-use crate::journal::{Entry, ReadDone, ReadRequest, ReadToken, StreamId};
-use crate::log::Offset;
+use crate::journal::{Entry, EntryHead, ReadDone, ReadRequest, ReadToken, StreamId, TailGroup};
+use crate::log::{LeaderEpoch, Offset};
 
 /// Returns how many bytes may be unacknowledged on a link before the leader stops sending.
 pub(super) fn unacknowledged_bytes_max() -> usize {
@@ -45,33 +45,34 @@ impl Replicator {
                 version: self.version,
                 ..Entries::default()
             };
-            let mut piece = 0..0;
-            let is_sent = |stream: StreamId| {
-                let set = seat.partitions.set_of(stream);
-                match set.and_then(|set| sending.sets.get(&SetId(set.0))) {
-                    Some(Phase::Live(_)) => true,
-                    Some(Phase::Filling(behind)) => !behind.contains_key(&stream),
-                    Some(Phase::Asked(..)) | None => false,
+            // The set and its epoch, if the follower is sent the partition's new entries.
+            let set_of = |stream: StreamId| {
+                let set = SetId(seat.partitions.set_of(stream)?.0);
+                let is_sent = match sending.sets.get(&set)? {
+                    Phase::Live(_) => true,
+                    Phase::Filling(behind) => !behind.contains_key(&stream),
+                    Phase::Asked(..) => false,
+                };
+                match self.roles.get(&set)? {
+                    Role::Leads(led) => is_sent.then_some((set, led.set.epoch)),
+                    Role::Follows { .. } => None,
                 }
             };
-            let trims = group.trims().filter(|(stream, _)| is_sent(*stream));
-            entries.starts = trims
-                .map(|(stream, first)| (stream, first.into()))
-                .collect();
-            // On a slow disk a group waits while this node follows, cuts, and leads again.
+            // On a slow disk a group waits while this node follows, truncates, and leads again.
             let may_be_cut = seat.journal.may_be_cut(entries.group) && !sends_cut;
             let is_cut = |head| may_be_cut && seat.partitions.has_cut(&head);
-            let all = group.entries();
-            for entry in all.filter(|it| is_sent(it.head.stream) && !is_cut(it.head)) {
-                entries.rows.extend_from_slice(&entry.row());
-                let place = entry.place();
-                if place.start != piece.end {
-                    entries.payloads.extend(nonempty(group.slice(piece)));
-                    piece = place.start..place.start;
+            add_entries(&mut entries, group, |head| {
+                set_of(head.stream).filter(|_| !is_cut(head))
+            });
+            for (stream, start) in group.trims() {
+                if let Some((set, epoch)) = set_of(stream) {
+                    entries.name_set(set, epoch, 1);
+                    entries.starts.push((stream, start.into()));
                 }
-                piece.end = place.end;
             }
-            entries.payloads.extend(nonempty(group.slice(piece)));
+            if !self.has_new_frames {
+                entries.sets.clear();
+            }
             sending.sent = entries.group;
             if !entries.rows.is_empty() || !entries.starts.is_empty() {
                 send(&mut self.out, node, sending, entries, now);
@@ -115,6 +116,10 @@ impl Replicator {
                 send(&mut self.out, node, sending, entries, now);
                 continue;
             };
+            let may_send = sending.catch_up.is_open() && self.throttle.allows(node, now.ticks);
+            if !may_send && (by_number || need(set) != Need::Awaited) {
+                return;
+            }
             self.next_read += 1;
             let token = ReadToken(self.next_read);
             let request = fill_request(token, stream, from, seat);
@@ -164,14 +169,26 @@ impl Replicator {
             _ => behind.remove(&stream),
         };
         if !slices.is_empty() {
-            let entries = Entries {
+            let mut entries = Entries {
                 // What was read may be newer than what was sent.
                 group: seat.journal.sealed(),
                 version: self.version,
+                sets: Vec::new(),
                 starts: vec![(stream, start.into())],
                 rows: slices.iter().flat_map(Entry::row_of).collect(),
                 payloads: slices.into_iter().map(|slice| slice.payload).collect(),
             };
+            if let Some(Role::Leads(led)) = self.roles.get(&set) {
+                if self.has_new_frames {
+                    entries.name_set(set, led.set.epoch, entries.payloads.len() + 1);
+                }
+                if led.need_of(node) != Need::Awaited {
+                    let bytes = entries.payloads.iter().map(Bytes::len).sum();
+                    let frame = sending.frames_sent() + 1;
+                    sending.catch_up.on_sent(frame, bytes, now.ticks);
+                    self.throttle.record(node, bytes, now.ticks);
+                }
+            }
             send(&mut self.out, node, sending, entries, now);
         }
     }
@@ -191,6 +208,29 @@ impl Replicator {
     }
 }
 
+/// Adds the entries of a write group for which `set_of` names a set. Payloads are not copied.
+fn add_entries(
+    entries: &mut Entries,
+    group: TailGroup<'_>,
+    set_of: impl Fn(EntryHead) -> Option<(SetId, LeaderEpoch)>,
+) {
+    let mut piece = 0..0;
+    for entry in group.entries() {
+        let Some((set, epoch)) = set_of(entry.head) else {
+            continue;
+        };
+        entries.name_set(set, epoch, 1);
+        entries.rows.extend_from_slice(&entry.row());
+        let place = entry.place();
+        if place.start != piece.end {
+            entries.payloads.extend(nonempty(group.slice(piece)));
+            piece = place.start..place.start;
+        }
+        piece.end = place.end;
+    }
+    entries.payloads.extend(nonempty(group.slice(piece)));
+}
+
 /// The next piece of what a follower lacks of a partition.
 fn fill_request(token: ReadToken, stream: StreamId, from: Offset, seat: &Seat<'_>) -> ReadRequest {
     let range = seat.journal.range(stream);
@@ -199,7 +239,7 @@ fn fill_request(token: ReadToken, stream: StreamId, from: Offset, seat: &Seat<'_
         stream,
         from: from.into(),
         until: range.map_or(from.into(), |(_, end)| end),
-        bytes_max: ByteCount(scaled_in_tests(1 << 20, 300)),
+        bytes_max: ByteCount(scaled_in_tests(512 << 10, 300)),
         first_whole: true,
         entries_max: scaled_in_tests(4_096, 3),
     }

@@ -18,6 +18,7 @@ use crate::shard::lending::Lending;
 use crate::shard::metadata::MetadataCopy;
 use crate::shard::metadata::controller::Controller;
 use crate::shard::partitions::Owner;
+use crate::shard::partitions::committed::read_committed;
 
 use super::cluster::Nodes;
 use super::listener_updates::ListenerUpdates;
@@ -54,6 +55,9 @@ impl Shard {
         let mut partitions = Partitions::new(config.partitions, boot.now);
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
         partitions.note_damage(&journal);
+        // Without them, the high watermarks are unknown until the replicas have been compared.
+        let saved = read_committed(&mut journal, boot.directory).unwrap_or_default();
+        partitions.restore_high_watermarks(saved.into_iter().map(|it| (it.0, it.1.into())));
         let opened = open_controller(&mut boot, &mut journal, &mut partitions, &config)?;
         let (controller, metadata) = opened.unzip();
         let mut random = Random::with_seed(boot.seed);

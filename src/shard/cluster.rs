@@ -17,7 +17,7 @@ use crate::cluster::{
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::Journal;
-use crate::replication::{Frame, Replicator, Seat, Wish};
+use crate::replication::{FOLLOWER_RATE, Frame, LEADER_RATE, Replicator, Seat, Wish};
 use crate::runtime::{Actions, BlockPool};
 use crate::shares::SHARES_TOPIC;
 use crate::txn::TRANSACTIONS_TOPIC;
@@ -76,6 +76,8 @@ pub struct Nodes {
     pub(super) waiting: Waiting,
     /// When the log last said that the list of nodes lacks one.
     pub(super) unlisted: Seldom,
+    /// When an error of a follower was last logged.
+    follower_errors: Seldom,
     pub(super) comings: Comings,
     /// Who is about to get a vote, while this node leads the quorum.
     pub(super) growth: Growth,
@@ -84,13 +86,17 @@ pub struct Nodes {
 impl Nodes {
     pub fn new(config: &ShardConfig, shard: ShardId, pool: BlockPool) -> Option<Box<Self>> {
         let cluster = config.cluster.clone()?;
+        let mut replicator = Replicator::new(config.node, shard);
+        let rates = [LEADER_RATE, FOLLOWER_RATE].map(|key| config.broker.number(key));
+        replicator.set_static_rates(rates);
         Some(Box::new(Self {
             callers: Callers::new(pool.clone()),
             waiting: Waiting::default(),
             unlisted: Seldom::default(),
+            follower_errors: Seldom::default(),
             comings: Comings::of(shard),
             peers: Peers::new(config.node, shard, cluster, pool),
-            replicator: Replicator::new(config.node, shard),
+            replicator,
             txn_links: TxnLinks::default(),
             journals: Journals::default(),
             must_register: false,
@@ -408,6 +414,15 @@ impl Shard {
                 nodes.peers.send_to(node, pieces, now.ticks);
             }
         }
+        for (set, error) in nodes.replicator.errors() {
+            if nodes.follower_errors.may(now.ticks, Span::seconds(10)) {
+                tracing::error!(
+                    ?set,
+                    ?error,
+                    "this follower cannot store what its leader sent, and stays out of the ISR"
+                );
+            }
+        }
         for wish in nodes.replicator.wishes() {
             self.wish(wish);
         }
@@ -436,9 +451,17 @@ impl Shard {
                 node,
                 has_lost,
             },
-            Wish::Distrust { set, epoch } => {
+            Wish::Distrust {
+                set,
+                epoch,
+                is_committed,
+            } => {
                 let by = self.config.node;
-                tracing::error!(?set, "its leader has lost records that this node has");
+                if is_committed {
+                    tracing::error!(?set, "its leader has lost records that this node has");
+                } else {
+                    tracing::debug!(?set, "this node has a longer log than the leader");
+                }
                 Command::DistrustLeader { set, epoch, by }
             }
             Wish::Resign { set, epoch, to } => {

@@ -364,7 +364,7 @@ impl Cluster {
                 node,
                 has_lost,
             },
-            Wish::Distrust { set, epoch } => {
+            Wish::Distrust { set, epoch, .. } => {
                 let by = self.nodes[place].id;
                 Command::DistrustLeader { set, epoch, by }
             }

@@ -266,6 +266,39 @@ fn a_record_that_waits_when_its_partition_changes_its_set_is_not_forgotten() {
     play(story, &[Plant::WaitersForgotten]);
 }
 
+/// The follower has the partition in its new set already, while the leader still writes to the old.
+#[test]
+fn a_follower_does_not_confirm_what_it_skips_when_a_partition_changes_its_set() {
+    fn story(cluster: &mut Cluster, _: &Cast) {
+        let replicas = Replicas::Listed(vec![NODES[..2].to_vec(); 4]);
+        let prepared = cluster.decide(&Command::PrepareSets {
+            replicas: replicas.clone(),
+            kind: KIND,
+        });
+        prepared.expect("it is new");
+        cluster.create_at(
+            "pair",
+            Placement::Replicated {
+                replicas,
+                kind: KIND,
+            },
+        );
+        let stream = cluster.topic("pair").partitions().next();
+        let stream = stream.expect("it has some").stream;
+        cluster.write(0, stream, 5);
+        cluster.nodes[0].is_deaf = true;
+        cluster.widen("pair");
+        cluster.passes(30);
+
+        assert!(cluster.append(0, stream), "it leads");
+        cluster.passes(100);
+
+        cluster.crash(0);
+        cluster.write(1, stream, 2);
+    }
+    play(story, &[Plant::SkippedConfirmed]);
+}
+
 /// A node was away, and hears of both at once.
 #[test]
 fn a_topic_made_anew_has_nothing_of_the_one_that_was_deleted() {

@@ -1,7 +1,7 @@
-//! Up to where replicated partitions were committed when their node last stopped in good order.
+//! The high watermarks of replicated partitions at the last clean stop.
 //!
-//! While a node runs this is in memory only, and follows from what others have. `thalweg inspect`
-//! can not ask them: it reads what was written here.
+//! While a node runs they are in memory only. The next start reads them, so that committed records
+//! stay readable below `min.insync.replicas`. `thalweg inspect` reads them, too.
 
 use std::collections::BTreeMap;
 

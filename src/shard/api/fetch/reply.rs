@@ -87,6 +87,11 @@ impl Assembly {
                     let mut reply = partition(part.index, &fetched, self.committed);
                     let more = !fetched.plan.is_empty();
                     reply.records = cut(fetched, &mut self.left, &mut self.first);
+                    if reply.high_watermark < 0 && reply.records.is_empty() {
+                        // The fetch has waited in vain for the new leader to learn where the
+                        // partition ends. An empty response would pass for its end.
+                        reply = PartitionReply::failed(part.index, ErrorCode::OffsetNotAvailable);
+                    }
                     (reply, more)
                 }
                 Err(error) => (PartitionReply::failed(part.index, error.code), false),

@@ -157,8 +157,8 @@ pub fn node_of(host: &str) -> usize {
 /// Leaders change and nodes are busy; anything else is an odd answer.
 pub fn assert_may_pass(code: i16, response: &impl Debug) {
     // Unknown topic, no leader, not the leader, timed out, not enough replicas (before and after
-    // the append), no coordinator (loading, none, another), storage error.
-    const PASSING: [i16; 10] = [3, 5, 6, 7, 14, 15, 16, 19, 20, 56];
+    // the append), no coordinator (loading, none, another), storage error, offset not available.
+    const PASSING: [i16; 11] = [3, 5, 6, 7, 14, 15, 16, 19, 20, 56, 78];
     assert!(PASSING.contains(&code), "{code}: {response:?}");
 }
 

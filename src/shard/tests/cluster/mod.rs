@@ -28,6 +28,7 @@ mod planted;
 mod raising;
 mod random;
 mod replicas;
+mod replication;
 mod scripted;
 mod shares;
 mod stalls;

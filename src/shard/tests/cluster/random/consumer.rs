@@ -86,7 +86,7 @@ impl Consumer {
 
     fn on_data(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {
         let (told, before) = (data.high_watermark, self.high_watermark);
-        if told < before {
+        if (0..before).contains(&told) {
             let detail = format!("{name}: {told} after {before}");
             sim.violate("a high watermark went back", detail);
         }
@@ -101,7 +101,7 @@ impl Consumer {
             sim.violate("deleted records are back", detail);
         }
         self.read_batches(sim, data, name);
-        self.is_at_end = self.position >= told && data.last_stable_offset == told;
+        self.is_at_end = (0..=self.position).contains(&told) && data.last_stable_offset == told;
         self.line.rest(&sim.cluster, Span::millis(50));
     }
 

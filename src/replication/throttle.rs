@@ -1,0 +1,206 @@
+//! Limits on catch-up traffic: the older records that a replica outside the ISR lacks.
+//!
+//! Two limits apply. A window keeps so few catch-up bytes in flight that live writes on the same
+//! link wait about `QUEUE_DELAY_MAX` behind them, whatever the link's bandwidth. Kafka's throttle
+//! keys (KIP-73) limit the rate besides. A replica in the ISR is not throttled, as in Kafka:
+//! producers wait for it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::base::scale::scaled_in_tests;
+use crate::base::{NodeId, ShardId, Span, Ticks};
+use crate::cluster::{BrokerScope, Metadata};
+
+pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
+pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+
+/// The window shrinks when an acknowledgement takes this much longer than the fastest one did.
+const QUEUE_DELAY_MAX: Span = Span::millis(50);
+const WINDOW_BYTES_MAX: usize = 16 << 20;
+
+fn window_bytes_min() -> usize {
+    scaled_in_tests(256 << 10, 300)
+}
+
+/// The catch-up frames in flight on one link.
+#[derive(Debug)]
+pub struct Window {
+    bytes_max: usize,
+    /// The number of each frame on its link, its size, and when it was sent.
+    in_flight: VecDeque<(u64, usize, Ticks)>,
+    fastest: Option<Span>,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            bytes_max: window_bytes_min(),
+            in_flight: VecDeque::new(),
+            fastest: None,
+        }
+    }
+}
+
+impl Window {
+    pub fn is_open(&self) -> bool {
+        self.in_flight.iter().map(|it| it.1).sum::<usize>() < self.bytes_max
+    }
+
+    pub fn on_sent(&mut self, frame: u64, bytes: usize, now: Ticks) {
+        self.in_flight.push_back((frame, bytes, now));
+    }
+
+    /// The follower has acknowledged the frames up to this number.
+    pub fn on_acknowledged(&mut self, frames: u64, now: Ticks) {
+        while let Some((_, bytes, sent)) = self.in_flight.pop_front_if(|it| it.0 <= frames) {
+            let took = now.since(sent);
+            let fastest = self.fastest.map_or(took, |fastest| fastest.min(took));
+            self.fastest = Some(fastest);
+            let next = if took.0 - fastest.0 <= QUEUE_DELAY_MAX.0 {
+                self.bytes_max + bytes / 2
+            } else {
+                self.bytes_max.saturating_sub(bytes)
+            };
+            self.bytes_max = next.clamp(window_bytes_min(), WINDOW_BYTES_MAX);
+        }
+    }
+}
+
+/// A rate, and the time until which the bytes sent so far have used it up.
+#[derive(Clone, Copy, Debug, Default)]
+struct Quota {
+    bytes_per_second: Option<u64>,
+    used_until: Ticks,
+}
+
+impl Quota {
+    /// Unused time of this length is credited, as the caller is not woken at an exact time.
+    const CREDIT: Span = Span::millis(100);
+
+    fn set_rate(&mut self, bytes_per_second: Option<u64>) {
+        if self.bytes_per_second != bytes_per_second {
+            *self = Self {
+                bytes_per_second,
+                ..Self::default()
+            };
+        }
+    }
+
+    fn allows(&self, now: Ticks) -> bool {
+        self.bytes_per_second != Some(0) && self.used_until <= now
+    }
+
+    fn record(&mut self, bytes: usize, now: Ticks) {
+        if let Some(rate) = self.bytes_per_second {
+            let from = self.used_until.0.max(now.0.saturating_sub(Self::CREDIT.0));
+            self.used_until = Ticks(from + bytes as u64 * 1_000_000_000 / rate.max(1));
+        }
+    }
+}
+
+/// This shard's share of the configured rates.
+#[derive(Debug, Default)]
+pub struct Throttle {
+    /// `LEADER_RATE` and `FOLLOWER_RATE` of this node's static configuration.
+    pub static_rates: [Option<i64>; 2],
+    leader: Quota,
+    followers: BTreeMap<NodeId, Quota>,
+}
+
+impl Throttle {
+    /// Divides each node's rate evenly among the shards that have catch-up to send.
+    pub fn on_metadata(&mut self, metadata: &Metadata, own: NodeId) {
+        let mut transfers = BTreeSet::<(NodeId, NodeId, ShardId)>::new();
+        for set in metadata.sets().filter(|set| metadata.set_load(set.id) > 0) {
+            let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_there(**node);
+            for follower in set.nodes.iter().filter(is_behind) {
+                transfers.extend(set.leader.map(|leader| (*follower, leader, set.shard)));
+            }
+        }
+        let share = |node, key: &str, fallback: Option<i64>, senders: usize| {
+            let scopes = [BrokerScope::Node(node), BrokerScope::Cluster].into_iter();
+            let mut values = scopes.filter_map(|it| metadata.broker_overrides(it).get(key));
+            let rate = values.find_map(|it| it.trim().parse().ok()).or(fallback);
+            let rate = rate.filter(|rate| *rate < i64::MAX)?.unsigned_abs();
+            Some(rate.div_ceil(senders.max(1) as u64))
+        };
+        let led = transfers.iter().filter(|it| it.1 == own);
+        let shards: BTreeSet<ShardId> = led.map(|it| it.2).collect();
+        let [leader_rate, follower_rate] = self.static_rates;
+        self.leader
+            .set_rate(share(own, LEADER_RATE, leader_rate, shards.len()));
+        for (node, _) in metadata.nodes() {
+            let senders = transfers.iter().filter(|it| it.0 == node).count();
+            let quota = self.followers.entry(node).or_default();
+            quota.set_rate(share(node, FOLLOWER_RATE, follower_rate, senders));
+        }
+    }
+
+    pub fn allows(&self, follower: NodeId, now: Ticks) -> bool {
+        let quota = self.followers.get(&follower);
+        self.leader.allows(now) && quota.is_none_or(|quota| quota.allows(now))
+    }
+
+    pub fn record(&mut self, follower: NodeId, bytes: usize, now: Ticks) {
+        self.leader.record(bytes, now);
+        let quota = self.followers.entry(follower).or_default();
+        quota.record(bytes, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::scale::scale_down;
+
+    /// Sends frames of 256 KiB for ten seconds. Returns the bytes that have arrived, and the longest
+    /// time that the link's queue took to drain.
+    fn transfer(bytes_per_second: u64, round_trip: Span) -> (u64, Span) {
+        scale_down(Some(false));
+        let (mut window, bytes) = (Window::default(), 256 << 10);
+        let (mut busy_until, mut longest) = (Ticks(0), Span(0));
+        let (mut due, mut sent, mut acknowledged) = (VecDeque::new(), 0, 0);
+        for now in (0..10_000).map(|ms| Ticks(0) + Span::millis(ms)) {
+            while due.pop_front_if(|at| *at <= now).is_some() {
+                acknowledged += 1;
+                window.on_acknowledged(acknowledged, now);
+            }
+            while window.is_open() {
+                sent += 1;
+                window.on_sent(sent, bytes as usize, now);
+                busy_until = busy_until.max(now) + Span(bytes * 1_000_000_000 / bytes_per_second);
+                due.push_back(busy_until + round_trip);
+            }
+            longest = longest.max(busy_until.since(now));
+        }
+        scale_down(None);
+        (acknowledged * bytes, longest)
+    }
+
+    #[test]
+    fn catch_up_fills_a_link_of_any_speed_and_keeps_its_queue_short() {
+        for (rate, round_trip) in [(10_000_000, 1), (60_000_000, 1), (100_000_000, 80)] {
+            let (bytes, queue) = transfer(rate, Span::millis(round_trip));
+
+            assert!(bytes > 8 * rate, "{bytes} bytes at {rate} a second");
+            assert!(queue < Span::millis(200), "{queue:?} at {rate} a second");
+        }
+    }
+
+    #[test]
+    fn a_quota_lets_its_rate_pass_and_a_rate_of_zero_nothing() {
+        for (rate, expected) in [(1_000_000, 10_000_000..10_200_000), (0, 0..1)] {
+            let mut quota = Quota::default();
+            quota.set_rate(Some(rate));
+            let mut sent = 0;
+            for now in (0..200).map(|tick| Ticks(0) + Span::millis(1_000 + 50 * tick)) {
+                while quota.allows(now) {
+                    quota.record(10_000, now);
+                    sent += 10_000;
+                }
+            }
+
+            assert!(expected.contains(&sent), "{sent}");
+        }
+    }
+}

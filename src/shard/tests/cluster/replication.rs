@@ -1,0 +1,129 @@
+//! What a leader tells clients while its followers are missing or behind, and how fast they catch up.
+
+use super::scripted::{TOPIC, with_topic};
+use super::{Cluster, NODES};
+use crate::base::scale::scale_down;
+use crate::base::{NodeId, Span};
+use crate::replication::{FOLLOWER_RATE, LEADER_RATE};
+use crate::shard::tests::configs::{self, SET, edit_of};
+use crate::shard::tests::{creation, fetch_of, name, values_in};
+use crate::wire::ErrorCode;
+use crate::wire::messages::DeleteRecordsRequest;
+use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
+use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+
+/// Two records are committed on three replicas, which the topic requires. Then node 2 is lost, and
+/// the others restart. Returns error code, high watermark and number of records of a fetch.
+fn fetch_after_a_restart_below_the_minimum(end: fn(&mut Cluster, usize)) -> (i16, i64, usize) {
+    let mut cluster = Cluster::formed(801);
+    let topic = creation(TOPIC, 1, &[("min.insync.replicas", "3")]);
+    assert_eq!(cluster.ask(0, &topic, 7).topics[0].error_code, 0);
+    cluster.produce("one");
+    cluster.produce("two");
+    cluster.pass(Span::millis(200));
+    cluster.kill(2);
+    cluster.until_given_up(2);
+
+    (0..2).for_each(|node| end(&mut cluster, node));
+    cluster.until("both have ended", |it| !it.is_up(0) && !it.is_up(1));
+    (0..2).for_each(|node| cluster.boot(node));
+    cluster.pass(Span::seconds(5));
+
+    let leader = cluster.leader(0, TOPIC, 0).expect("it has a leader");
+    let response = cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 100, 1), 11);
+    let data = &response.responses[0].partitions[0];
+    let count = values_in(data.records.as_ref()).len();
+    (data.error_code, data.high_watermark, count)
+}
+
+#[test]
+fn the_high_watermark_survives_a_clean_restart() {
+    assert_eq!(
+        fetch_after_a_restart_below_the_minimum(Cluster::stop),
+        (0, 2, 2)
+    );
+}
+
+#[test]
+fn after_a_crash_a_fetch_gets_a_retriable_error_until_the_high_watermark_is_known() {
+    let not_available = ErrorCode::OffsetNotAvailable.code();
+
+    let fetched = fetch_after_a_restart_below_the_minimum(Cluster::kill);
+
+    assert_eq!(fetched, (not_available, -1, 0));
+}
+
+#[test]
+fn a_repeated_deletion_of_records_is_not_confirmed_by_the_leader_alone() {
+    let (mut cluster, leader) = with_topic(802);
+    cluster.produce("one");
+    let partition = DeleteRecordsPartition::default().with_offset(1);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(name(TOPIC))
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(100);
+    let delete = |it: &mut Cluster| it.ask(leader, &request, 2).topics[0].partitions[0].error_code;
+
+    cluster.cut_off(leader);
+    let codes = [delete(&mut cluster), delete(&mut cluster)];
+    cluster.net.heal();
+    cluster.pass(Span::millis(100));
+
+    assert_eq!(codes, [ErrorCode::RequestTimedOut.code(); 2]);
+    assert_eq!(delete(&mut cluster), 0);
+}
+
+#[test]
+fn a_leader_that_reaches_the_controller_but_no_follower_lets_one_of_them_lead() {
+    let mut cluster = Cluster::down_of(803, &[1; 5]);
+    (0..5).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+    let controller = cluster.quorum_leader();
+    let replicas = [1, 2, 3].map(|step| (controller + step) % 5);
+    let brokers = replicas.map(|node| NodeId(node as u16).broker_id().into());
+    let mut topic = creation(TOPIC, -1, &[]);
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(brokers.to_vec());
+    topic.topics[0].assignments = vec![assignment];
+    assert_eq!(cluster.ask(0, &topic, 7).topics[0].error_code, 0);
+
+    cluster.net.cut(replicas[0], replicas[1]);
+    cluster.net.cut(replicas[0], replicas[2]);
+
+    cluster.until("a follower takes a record", |cluster| {
+        let leader = cluster.leader(controller, TOPIC, 0).expect("it has one");
+        leader != replicas[0] && cluster.produce_within(Span::seconds(1), leader, "one") == Some(0)
+    });
+}
+
+/// How long a follower takes to catch up with 4 MB.
+fn catch_up_time(key: Option<&str>) -> Span {
+    scale_down(Some(false));
+    let (mut cluster, leader) = with_topic(804);
+    if let Some(key) = key {
+        let edit = edit_of(configs::BROKER, "", &[(key, SET, Some("1000000"))]);
+        assert_eq!(cluster.ask(0, &edit, 1).responses[0].error_code, 0);
+    }
+    let follower = (leader + 1) % NODES;
+    cluster.kill(follower);
+    (0..40).for_each(|_| cluster.produce(&"x".repeat(100_000)));
+
+    let began = cluster.net.now();
+    cluster.boot(follower);
+    cluster.until_whole();
+    scale_down(None);
+    cluster.net.now().since(began)
+}
+
+#[test]
+fn a_follower_catches_up_at_the_throttled_rate() {
+    assert!(catch_up_time(None) < Span::seconds(2));
+    for key in [LEADER_RATE, FOLLOWER_RATE] {
+        let time = catch_up_time(Some(key));
+        assert!(
+            (Span::seconds(3)..Span::seconds(6)).contains(&time),
+            "{key}: {time:?}"
+        );
+    }
+}
