@@ -73,6 +73,8 @@ pub(super) struct PendingQueue {
     relaxed: VecDeque<Pending>,
     /// Wait until enough replicas hold them.
     sets: BTreeMap<SetNumber, SetQueue>,
+    /// False only if nothing in `sets` is due. It saves a scan of them in every turn.
+    may_be_due: bool,
     /// Wait for the flush of a change that becomes visible later.
     trusting: VecDeque<Trusting>,
 }
@@ -97,6 +99,7 @@ impl PendingQueue {
         let last = queue.waiting.back();
         let last = last.map_or(Sequence(0), |last| last.group);
         pending.group = pending.group.max(last);
+        self.may_be_due |= pending.group <= queue.committed;
         queue.waiting.push_back(pending);
     }
 
@@ -121,6 +124,7 @@ impl PendingQueue {
     pub fn commit(&mut self, set: SetNumber, up_to: Sequence) {
         let queue = self.sets.entry(set).or_default();
         queue.committed = queue.committed.max(up_to);
+        self.may_be_due |= !queue.waiting.is_empty();
     }
 
     /// What waits of this stream waits for another set.
@@ -130,6 +134,7 @@ impl PendingQueue {
             .into_iter()
             .partition(|pending| pending.stream == stream);
         queue.waiting = others;
+        self.may_be_due = true;
         let own: VecDeque<Pending> = own;
         own.into_iter().for_each(|it| self.push_to_set(to, it));
     }
@@ -159,6 +164,7 @@ impl PendingQueue {
         });
         let queue = self.sets.entry(set).or_default();
         queue.committed = Sequence(0);
+        self.may_be_due = true;
         let all = queue.waiting.iter_mut();
         let tokens = all.filter_map(|pending| {
             pending.group = group;
@@ -218,9 +224,13 @@ impl PendingQueue {
         if ready(&self.relaxed, written.max(flushed)) {
             return self.relaxed.pop_front();
         }
+        if !self.may_be_due {
+            return None;
+        }
         let mut sets = self.sets.values_mut();
-        let due = sets.find(|set| ready(&set.waiting, set.committed))?;
-        due.waiting.pop_front()
+        let due = sets.find(|set| ready(&set.waiting, set.committed));
+        self.may_be_due = due.is_some();
+        due?.waiting.pop_front()
     }
 
     /// Gives up everything; the tokens that waited.

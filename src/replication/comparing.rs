@@ -83,8 +83,8 @@ impl Replicator {
         &mut self,
         from: NodeId,
         (set, epoch, round): (SetId, LeaderEpoch, u64),
-        histories: &[History],
-        is_last: bool,
+        (histories, is_last): (&[History], bool),
+        version: Option<u64>,
         seat: &mut Seat<'_>,
     ) {
         let leads =
@@ -104,8 +104,14 @@ impl Replicator {
         if !is_last {
             return;
         }
-        let held = held.drain(..).map(|one| (one.stream, one)).collect();
+        let held: BTreeMap<_, _> = held.drain(..).map(|one| (one.stream, one)).collect();
         let own = seat.partitions.histories(SetNumber(set.0));
+        if version > Some(self.version) && own.iter().any(|it| !held.contains_key(&it.stream)) {
+            // The follower knows that a partition was deleted or has left the set. It has lost
+            // nothing, so it is asked again.
+            link.sending.sets.remove(&set);
+            return;
+        }
         let forgotten = |stream| seat.partitions.forgotten(seat.journal, stream);
         let Differences {
             ends,
@@ -120,6 +126,7 @@ impl Replicator {
         }
         let mut lacks = behind.iter();
         let lacks = lacks.any(|(stream, next)| seat.partitions.has_shown(*stream, *next));
+        link.sending.may_lack = true;
         match self.resting.contains(from) {
             true => link.sending.sets.remove(&set),
             false => link.sending.sets.insert(set, Phase::Filling(behind)),
@@ -132,7 +139,7 @@ impl Replicator {
             ends,
         };
         self.out.push((from, align));
-        if lacks && !planted!(self, LossOverlooked) {
+        if lacks && !planted!(self, LossOverlooked) && !planted!(self, UnfilledInSync) {
             self.put_out(set, from);
         }
     }

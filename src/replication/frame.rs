@@ -17,8 +17,8 @@ const ENTRIES: [u8; 2] = [4, 8];
 
 /// One message of a link. Those of one direction arrive in order, each once.
 ///
-/// A `version` is that of the sender's metadata. The receiver handles the frame only when its own
-/// is at least as new. It is `None` while some node is below metadata level 8.
+/// A `version` is that of the sender's metadata. A follower handles the frame only when its own
+/// is at least as new. In `Begin` and `Holds` it is `None` while some node is below level 8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// From the leader: asks for the follower's offsets and leader epochs of a set. `round`

@@ -26,6 +26,10 @@ impl Replicator {
         let forgets_entrant = planted!(self, EntrantForgotten);
         for (id, role) in &mut self.roles {
             let Role::Leads(led) = role else { continue };
+            // Most sets have no partitions, and this runs in every turn.
+            if !led.has_partitions && led.set.is_whole() {
+                continue;
+            }
             for (node, Link { sending, .. }) in &self.links {
                 let reached = if sent_counts {
                     sending.sent
@@ -82,6 +86,7 @@ impl Replicator {
     /// Called several times a second. Shrinks ISRs, repeats comparisons that came to nothing, and
     /// tells followers what is committed.
     pub fn tick(&mut self, now: Now) {
+        self.inputs += 1;
         let is_due = self.resting.is_due(now.ticks);
         let mut begins = Vec::new();
         let mut roles = std::mem::take(&mut self.roles);

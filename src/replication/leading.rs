@@ -17,6 +17,7 @@ const SILENCE_MAX: Span = Span::millis(1_500);
 #[derive(Debug)]
 pub struct Led {
     pub set: Arc<ReplicaSet>,
+    pub has_partitions: bool,
     /// Up to which group each follower has everything of the set on its disk, in this epoch.
     pub reached: BTreeMap<NodeId, Sequence>,
     /// On enough replicas.
@@ -43,6 +44,7 @@ impl Led {
         assert_leader_is_in_sync(&set);
         Self {
             set,
+            has_partitions: true,
             incomplete: BTreeSet::new(),
             isolated_since: None,
             reached: BTreeMap::new(),
@@ -155,6 +157,8 @@ pub struct Sending {
     /// When the follower last confirmed a frame.
     progressed: Ticks,
     pub catch_up: Window,
+    /// False only if no set is in `Phase::Filling`. It saves a scan of `sets` in every turn.
+    pub may_lack: bool,
     pub sets: BTreeMap<SetId, Phase>,
 }
 
@@ -167,6 +171,7 @@ impl Sending {
             owed_bytes: 0,
             progressed: Ticks(0),
             catch_up: Window::default(),
+            may_lack: false,
             sets: BTreeMap::new(),
         }
     }

@@ -97,6 +97,11 @@ pub struct Replicator {
     pub(super) next_read: u64,
     /// Questions to followers so far: `Frame::Begin`.
     rounds: u64,
+    /// Counts the frames, ticks and metadata changes that have been handled.
+    pub(super) inputs: u64,
+    /// The flushed and the sealed write group, and `inputs`, when high watermarks were last
+    /// computed. They cannot advance before one of these does.
+    progress: (Sequence, Sequence, u64),
     pub(super) out: Vec<(NodeId, Frame)>,
     pub(super) wishes: Vec<Wish>,
     /// How often this shard has begun to lead a set.
@@ -124,6 +129,8 @@ impl Replicator {
             reads: BTreeMap::new(),
             next_read: FIRST_READ,
             rounds: 0,
+            inputs: 0,
+            progress: Default::default(),
             out: Vec::new(),
             wishes: Vec::new(),
             led: 0,
@@ -188,6 +195,7 @@ impl Replicator {
     /// The metadata has changed, and is applied to the partitions. Returns the tokens of producers
     /// who waited for a leader that this shard is not any more.
     pub fn metadata_changed(&mut self, metadata: &Metadata, seat: &mut Seat<'_>) -> Vec<AckToken> {
+        self.inputs += 1;
         self.version = metadata.version();
         self.has_new_frames = metadata.level() >= REPAIR_LEVEL;
         let nodes = metadata.nodes().map(|(node, _)| node);
@@ -199,6 +207,9 @@ impl Replicator {
             if set.shard == self.shard && set.nodes.contains(&self.own) {
                 self.note_filled(set, seat);
                 self.set_changed(set, seat, &mut refused);
+                if let Some(Role::Leads(led)) = self.roles.get_mut(&set.id) {
+                    led.has_partitions = metadata.set_load(set.id) > 0;
+                }
                 let (is_short, is_shared) = (!set.has_minimum(), set.nodes.len() > 1);
                 let number = SetNumber(set.id.0);
                 seat.partitions.note_replicas(number, is_short, is_shared);
@@ -362,7 +373,7 @@ impl Replicator {
             && let Some(frame) = link.receiving.inbox.pop_front()
         {
             match self.handle(from, &frame, seat, now) {
-                Ok(()) => {}
+                Ok(()) => self.inputs += 1,
                 Err(Trouble::Malformed) => return false,
                 Err(Trouble::Later) => {
                     if let Some(link) = self.links.get_mut(&from) {
@@ -383,12 +394,7 @@ impl Replicator {
         now: Now,
     ) -> Result<(), Trouble> {
         match frame {
-            // Until both sides agree on the partitions of a set, one would seem to have lost some.
-            Frame::Begin { version, .. } | Frame::Holds { version, .. }
-                if *version > Some(self.version) =>
-            {
-                Err(Trouble::Later)
-            }
+            Frame::Begin { version, .. } if *version > Some(self.version) => Err(Trouble::Later),
             // The set was deleted since.
             Frame::Begin { set, version, .. }
                 if version.is_some() && !self.roles.contains_key(set) =>
@@ -404,9 +410,15 @@ impl Replicator {
                 round,
                 histories,
                 is_last,
-                ..
+                version,
             } => {
-                self.held(from, (*set, *epoch, *round), histories, *is_last, seat);
+                self.held(
+                    from,
+                    (*set, *epoch, *round),
+                    (histories, *is_last),
+                    *version,
+                    seat,
+                );
                 Ok(())
             }
             Frame::Align {
@@ -499,7 +511,11 @@ impl Replicator {
                 self.out.push((node, Frame::Confirmed { frames }));
             }
         }
-        self.commit(seat);
+        let flushed = seat.journal.flushed();
+        let progress = (flushed, seat.journal.sealed(), self.inputs);
+        if std::mem::replace(&mut self.progress, progress) != progress {
+            self.commit(seat);
+        }
         broken
     }
 }

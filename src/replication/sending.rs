@@ -26,7 +26,7 @@ impl Replicator {
         let sending = &mut link.sending;
         let sealed = seat.journal.sealed();
         let is_live = |phase: &Phase| !matches!(phase, Phase::Asked(..));
-        if !sending.sets.values().any(is_live) {
+        if sending.sent == sealed || !sending.sets.values().any(is_live) {
             sending.sent = sealed;
             return;
         }
@@ -89,7 +89,7 @@ impl Replicator {
             let Some(link) = self
                 .links
                 .get_mut(&node)
-                .filter(|it| it.is_up && !is_reading)
+                .filter(|it| it.is_up && it.sending.may_lack && !is_reading)
             else {
                 return;
             };
@@ -102,6 +102,7 @@ impl Replicator {
                 _ => Need::Other,
             };
             let Some((set, next)) = sending.lacking().min_by_key(|(set, _)| need(*set)) else {
+                sending.may_lack = false;
                 return;
             };
             let Some((stream, from)) = next else {

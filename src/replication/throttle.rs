@@ -19,7 +19,7 @@ const QUEUE_DELAY_MAX: Span = Span::millis(50);
 const WINDOW_BYTES_MAX: usize = 16 << 20;
 
 fn window_bytes_min() -> usize {
-    scaled_in_tests(256 << 10, 300)
+    scaled_in_tests(256 << 10, 1_500)
 }
 
 /// The catch-up frames in flight on one link.
@@ -57,9 +57,9 @@ impl Window {
             let fastest = self.fastest.map_or(took, |fastest| fastest.min(took));
             self.fastest = Some(fastest);
             let next = if took.0 - fastest.0 <= QUEUE_DELAY_MAX.0 {
-                self.bytes_max + bytes / 2
+                self.bytes_max + bytes / 4
             } else {
-                self.bytes_max.saturating_sub(bytes)
+                self.bytes_max.saturating_sub(bytes / 4)
             };
             self.bytes_max = next.clamp(window_bytes_min(), WINDOW_BYTES_MAX);
         }

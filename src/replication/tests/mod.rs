@@ -589,5 +589,11 @@ impl Node {
         for token in replicator.metadata_changed(metadata, &mut seat) {
             self.waiting.remove(&token.0);
         }
+        // A set without partitions commits nothing, which would hide the planted bug.
+        for role in replicator.roles.values_mut().filter(|_| forgets) {
+            if let replicator::Role::Leads(led) = role {
+                led.has_partitions = true;
+            }
+        }
     }
 }
