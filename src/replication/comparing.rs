@@ -89,8 +89,6 @@ impl Replicator {
     ) {
         let leads =
             matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.epoch == epoch);
-        let may_lead =
-            matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(from));
         let Some(link) = self.links.get_mut(&from).filter(|_| leads) else {
             return;
         };
@@ -113,11 +111,26 @@ impl Replicator {
             return;
         }
         let forgotten = |stream| seat.partitions.forgotten(seat.journal, stream);
-        let Differences {
+        self.on_compared(from, (set, epoch), compare(&own, &held, forgotten), seat);
+    }
+
+    /// Tells the follower what to truncate, and begins to send what it lacks.
+    fn on_compared(
+        &mut self,
+        from: NodeId,
+        (set, epoch): (SetId, LeaderEpoch),
+        Differences {
             ends,
             behind,
             is_outlived,
-        } = compare(&own, &held, forgotten);
+        }: Differences,
+        seat: &Seat<'_>,
+    ) {
+        let may_lead =
+            matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(from));
+        let Some(link) = self.links.get_mut(&from) else {
+            return;
+        };
         if is_outlived && may_lead {
             // It would take this node for the one that has lost records. It is asked again, until
             // the quorum has put it out.
@@ -164,6 +177,21 @@ impl Replicator {
         }
     }
 
+    /// Whether a truncation would remove records that are committed (true), or may be (false).
+    fn leader_lacks(&self, ends: &[(StreamId, Offset, Offset)], seat: &Seat<'_>) -> Option<bool> {
+        // If a test plants `LeaverForgotten`, this check would hide it.
+        if planted!(self, ShownCut) || planted!(self, LeaverForgotten) {
+            return None;
+        }
+        let kept_until = || {
+            ends.iter()
+                .map(|(stream, start, end)| (*stream, *start.max(end)))
+        };
+        let is_committed = kept_until().any(|(stream, end)| seat.partitions.has_shown(stream, end));
+        let is_found = kept_until().any(|(stream, end)| seat.partitions.has_found(stream, end));
+        (is_committed || is_found && self.counts_found()).then_some(is_committed)
+    }
+
     /// Truncates the partitions of a set to what the leader has, and follows it from then on.
     pub(super) fn align(
         &mut self,
@@ -185,17 +213,7 @@ impl Replicator {
             }) if *leader == Some(from) && *own == epoch => *has_all,
             _ => return Ok(()),
         };
-        let partitions = &seat.partitions;
-        let kept_until = || {
-            ends.iter()
-                .map(|(stream, start, end)| (*stream, *start.max(end)))
-        };
-        let is_committed = kept_until().any(|(stream, end)| partitions.has_shown(stream, end));
-        let is_found = kept_until().any(|(stream, end)| partitions.has_found(stream, end));
-        // If a test plants `LeaverForgotten`, this check would hide it.
-        let cuts_all = [planted!(self, ShownCut), planted!(self, LeaverForgotten)];
-        if has_all && !cuts_all.contains(&true) && (is_committed || is_found && self.counts_found())
-        {
+        if has_all && let Some(is_committed) = self.leader_lacks(ends, seat) {
             // The leader compares again until another one leads, or until this node learns that it
             // was no longer in the ISR.
             self.wishes.push(Wish::Distrust {

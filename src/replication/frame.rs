@@ -160,14 +160,7 @@ impl Frame {
                 round,
                 version,
             } => {
-                head(
-                    &mut out,
-                    BEGIN[usize::from(version.is_some())],
-                    *set,
-                    *epoch,
-                );
-                out.u64(*round);
-                version.iter().for_each(|version| out.u64(*version));
+                round_head(&mut out, BEGIN, (*set, *epoch, *round), *version);
             }
             Self::Holds {
                 set,
@@ -177,14 +170,7 @@ impl Frame {
                 histories,
                 is_last,
             } => {
-                head(
-                    &mut out,
-                    HOLDS[usize::from(version.is_some())],
-                    *set,
-                    *epoch,
-                );
-                out.u64(*round);
-                version.iter().for_each(|version| out.u64(*version));
+                round_head(&mut out, HOLDS, (*set, *epoch, *round), *version);
                 out.u8(u8::from(*is_last));
                 out.u32(histories.len() as u32);
                 let all = histories.iter();
@@ -301,6 +287,17 @@ fn head(out: &mut Out, kind: u8, set: SetId, epoch: LeaderEpoch) {
     out.u8(kind);
     out.u32(set.0);
     out.u32(epoch.0 as u32);
+}
+
+fn round_head(
+    out: &mut Out,
+    kinds: [u8; 2],
+    (set, epoch, round): (SetId, LeaderEpoch, u64),
+    version: Option<u64>,
+) {
+    head(out, kinds[usize::from(version.is_some())], set, epoch);
+    out.u64(round);
+    version.into_iter().for_each(|version| out.u64(version));
 }
 
 fn write_place(stream: StreamId, offset: Offset, out: &mut Out) {

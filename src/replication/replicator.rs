@@ -71,6 +71,15 @@ pub enum Role {
     },
 }
 
+impl Role {
+    pub(super) fn epoch(&self) -> LeaderEpoch {
+        match self {
+            Self::Leads(led) => led.set.epoch,
+            Self::Follows { epoch, .. } => *epoch,
+        }
+    }
+}
+
 /// A link to the shard of the same number on another node.
 #[derive(Debug)]
 pub struct Link {
@@ -250,11 +259,9 @@ impl Replicator {
             }
             _ => {}
         }
-        let group = match leads {
-            true => seat.journal.newest_staged(),
-            // Until the leader has compared what both have.
-            false => Sequence(u64::MAX),
-        };
+        // A follower commits nothing until the leader has compared their logs.
+        let newest = seat.journal.newest_staged();
+        let group = if leads { newest } else { Sequence(u64::MAX) };
         let number = SetNumber(set.id.0);
         if !leads && is_planted("truncation by HW") {
             seat.partitions.cut_unshown(seat.journal, number);
@@ -485,10 +492,7 @@ impl Replicator {
 
     /// The epoch that the metadata here has, whoever leads.
     pub(super) fn epoch_of(&self, set: SetId) -> Option<LeaderEpoch> {
-        match self.roles.get(&set)? {
-            Role::Leads(led) => Some(led.set.epoch),
-            Role::Follows { epoch, .. } => Some(*epoch),
-        }
+        self.roles.get(&set).map(Role::epoch)
     }
 
     /// Once a turn, after the journal has moved: sends what was sealed, confirms what was flushed,

@@ -53,10 +53,7 @@ impl Replicator {
                     Phase::Filling(behind) => !behind.contains_key(&stream),
                     Phase::Asked(..) => false,
                 };
-                match self.roles.get(&set)? {
-                    Role::Leads(led) => is_sent.then_some((set, led.set.epoch)),
-                    Role::Follows { .. } => None,
-                }
+                is_sent.then_some((set, self.roles.get(&set)?.epoch()))
             };
             // On a slow disk a group waits while this node follows, truncates, and leads again.
             let may_be_cut = seat.journal.may_be_cut(entries.group) && !sends_cut;

@@ -153,8 +153,8 @@ mod tests {
     use super::*;
     use crate::base::scale::scale_down;
 
-    /// Sends frames of 256 KiB for ten seconds. Returns the bytes that have arrived, and the longest
-    /// time that the link's queue took to drain.
+    /// Sends frames of 256 KiB for ten seconds. Returns the bytes that have arrived, and the
+    /// longest time that the link's queue took to drain.
     fn transfer(bytes_per_second: u64, round_trip: Span) -> (u64, Span) {
         scale_down(Some(false));
         let (mut window, bytes) = (Window::default(), 256 << 10);

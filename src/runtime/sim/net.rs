@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use tracing::debug_span;
 
 use super::network::Packet;
 use super::world::{Notice, START, SocketId, World};
@@ -207,7 +208,7 @@ impl<M: Machine> Net<M> {
                 self.happen(hop);
                 continue;
             };
-            let _span = tracing::debug_span!("sim", node, ms = self.now.0 / 1_000_000).entered();
+            let _span = debug_span!("sim", node, ms = self.now.0 / 1_000_000).entered();
             let notice = self.worlds[node].next(self.now);
             if let Some(notice) = notice.and_then(|notice| self.sift(node, notice)) {
                 return Some((node, notice));

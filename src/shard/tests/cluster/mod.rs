@@ -151,7 +151,13 @@ impl Cluster {
     pub fn down_of(seed: u64, shards: &[u16]) -> Self {
         let nodes = shards.len();
         if std::env::var_os("THALWEG_SIM_LOG").is_some() {
-            let _ = tracing_subscriber::fmt().with_test_writer().try_init();
+            // The level of the spans that name the node and the simulated time.
+            let logs = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+            let _ = logs
+                .without_time()
+                .with_ansi(false)
+                .with_test_writer()
+                .try_init();
         }
         let world = |node| {
             let seed = seed.wrapping_mul(nodes as u64).wrapping_add(node);

@@ -132,6 +132,16 @@ impl Cluster {
     fn compare(&mut self, subject: &Subject, nodes: [usize; 2], stored: [&Stored; 2]) {
         let (place, which) = (subject.place, format!("{} on {nodes:?}", subject.name));
         let [first, other] = stored;
+        let histories = nodes.map(|node| self.history(node, place));
+        let start = histories.iter().flatten().map(|it| it.start.0).max();
+        if let Some(start) = start.filter(|start| *start > 0) {
+            // A deletion that was never confirmed may have reached only some replicas, and one that
+            // began behind deleted records does not know their producers.
+            let [first, other] = stored.map(|it| it.from(start, subject.is_compacted));
+            assert_eq!(first, other, "other records: {which}");
+            let [first, other] = nodes.map(|node| self.stable_end(node, place));
+            return assert_eq!(first, other, "other transaction state: {which}");
+        }
         if subject.is_compacted {
             assert_eq!(first.newest(), other.newest(), "other records: {which}");
         } else {
@@ -145,7 +155,9 @@ impl Cluster {
                 "other producer state or epochs: {which}\n{first:?}\n{other:?}"
             );
         }
-        let [first, other] = nodes.map(|node| self.history(node, place));
+        let [first, other] = nodes.map(|node| self.stable_end(node, place));
+        assert_eq!(first, other, "other transaction state: {which}");
+        let [first, other] = histories;
         assert_eq!(first, other, "other offsets or epochs: {which}");
         let running = self.producers(nodes[1], place);
         for stored in stored {
@@ -182,6 +194,17 @@ impl Cluster {
         let partitions = &self.net.world(node).machine(place.shard)?.owner.partitions;
         let histories = partitions.histories(partitions.set_of(place.stream)?);
         histories.into_iter().find(|it| it.stream == place.stream)
+    }
+
+    fn stable_end(&mut self, node: usize, place: PartitionPlace) -> Option<i64> {
+        let owner = &self.net.world(node).machine(place.shard)?.owner;
+        Some(
+            owner
+                .partitions
+                .facts(&owner.journal, place.stream)?
+                .stable_end
+                .0,
+        )
     }
 
     fn is_settled(&mut self, node: usize, place: PartitionPlace) -> bool {
@@ -259,6 +282,20 @@ impl Remembered {
 }
 
 impl Stored {
+    /// Offset, epoch and value of what every replica must have from this offset on.
+    fn from(&self, start: i64, is_compacted: bool) -> Vec<(i64, i32, Bytes)> {
+        if is_compacted {
+            return self
+                .newest()
+                .into_values()
+                .filter(|it| it.0 >= start)
+                .collect();
+        }
+        let all = self.batches.iter().filter(|(head, _)| head.end().0 > start);
+        all.map(|(head, batch)| (head.first.0, head.term.0, batch.clone()))
+            .collect()
+    }
+
     /// Offset, epoch and value of each key that is not deleted: what compaction must leave.
     fn newest(&self) -> BTreeMap<Option<Bytes>, (i64, i32, Bytes)> {
         let mut newest = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! What a leader tells clients while its followers are missing or behind, and how fast they catch up.
+//! What a leader tells clients while its followers are missing, and how fast they catch up.
 
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};

@@ -74,7 +74,7 @@ impl Faults {
     /// Empties the disks of a node that is down, or rolls one or all of them back.
     pub fn replace_disks(&mut self, sim: &mut Sim, node: usize) {
         sim.suspects.insert(node);
-        sim.flushed.forget(node);
+        sim.flushed.retain(|(own, _), _| *own != node);
         let backup = self.backups[node].take();
         let backup = backup.filter(|(_, wiped)| *wiped == sim.cluster.wiped[node]);
         let Some((disks, _)) = backup.filter(|_| !sim.random.one_in(3)) else {

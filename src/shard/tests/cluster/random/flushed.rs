@@ -2,24 +2,13 @@
 //!
 //! It looks at the simulated disks, and believes nothing that a broker says about them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::ledger::{PartitionId, RecordId, VALUE_PREFIX, record_in};
 use super::sim::Sim;
 use crate::base::ShardId;
 
 pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
-
-/// The records that were found on stable storage, by node and shard.
-#[derive(Debug, Default)]
-pub struct Flushed(BTreeMap<(usize, ShardId), BTreeSet<RecordId>>);
-
-impl Flushed {
-    /// The node's disks were replaced.
-    pub fn forget(&mut self, node: usize) {
-        self.0.retain(|(own, _), _| *own != node);
-    }
-}
 
 fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
     let starts = bytes.iter().enumerate();
@@ -30,7 +19,7 @@ fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
 impl Sim {
     fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
         let disk = self.cluster.net.world(node).disk(shard);
-        let found = self.flushed.0.entry((node, shard)).or_default();
+        let found = self.flushed.entry((node, shard)).or_default();
         for write in disk.take_durable_writes() {
             collect(&write, found);
         }

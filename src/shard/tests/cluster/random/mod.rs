@@ -25,13 +25,10 @@ mod sender;
 mod sim;
 mod transactions;
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
-
 use super::chance::number_from;
 use crate::base::plant::plant;
 use crate::runtime::sim::Tally;
-use run::{Outcome, run};
+use run::run;
 
 /// Seeds that have found a fault.
 const KEPT_SEEDS: &[u64] = &[];
@@ -89,30 +86,6 @@ const EVENTS: &[&str] = &[
     "transaction: committed, protocol 2",
 ];
 
-/// Runs the seeds on all cores.
-fn run_all(seeds: Vec<u64>) -> BTreeMap<u64, Outcome> {
-    let (seeds, outcomes) = (Mutex::new(seeds.into_iter()), Mutex::new(BTreeMap::new()));
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    let work = || {
-        let next = || seeds.lock().expect("no thread panics").next();
-        while let Some(seed) = next() {
-            let outcome = run(seed);
-            for (check, detail) in &outcome.violations {
-                let detail: String = detail.chars().take(300).collect();
-                println!("seed {seed}: {check}: {}", detail.replace('\n', " "));
-            }
-            let mut outcomes = outcomes.lock().expect("no thread panics");
-            outcomes.insert(seed, outcome);
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..number_from("THALWEG_SIM_THREADS").unwrap_or(cores) {
-            scope.spawn(work);
-        }
-    });
-    outcomes.into_inner().expect("no thread panics")
-}
-
 #[test]
 fn random_clusters_keep_their_promises() {
     if let Some(seed) = number_from("THALWEG_SIM_SEED") {
@@ -133,13 +106,18 @@ fn random_clusters_keep_their_promises() {
     seeds.sort_unstable();
     seeds.dedup();
 
-    let outcomes = run_all(seeds);
+    let (mut tally, mut failed) = (Tally::default(), Vec::new());
+    for seed in seeds.iter().copied() {
+        let outcome = run(seed);
+        for (check, detail) in &outcome.violations {
+            let detail: String = detail.chars().take(300).collect();
+            println!("seed {seed}: {check}: {}", detail.replace('\n', " "));
+        }
+        failed.extend((!outcome.violations.is_empty()).then_some(seed));
+        tally.merge(&outcome.tally);
+    }
 
-    let mut tally = Tally::default();
-    outcomes.values().for_each(|it| tally.merge(&it.tally));
-    println!("{} seeds\n{tally}", outcomes.len());
-    let failed = outcomes.iter().filter(|(_, it)| !it.violations.is_empty());
-    let failed: Vec<u64> = failed.map(|(seed, _)| *seed).collect();
+    println!("{} seeds\n{tally}", seeds.len());
     assert!(failed.is_empty(), "THALWEG_SIM_SEED = one of {failed:?}");
     let missed: Vec<_> = EVENTS.iter().filter(|it| tally.count(it) == 0).collect();
     assert!(

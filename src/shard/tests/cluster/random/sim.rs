@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::super::Cluster;
 use super::super::clients::{Answer, Line, node_of};
-use super::flushed::Flushed;
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::Scenario;
 use crate::base::random::Random;
@@ -22,7 +21,8 @@ pub struct Sim {
     pub scenario: Scenario,
     pub random: Random,
     pub ledger: Ledger,
-    pub flushed: Flushed,
+    /// The records that were found on stable storage, by node and shard.
+    pub flushed: BTreeMap<(usize, ShardId), BTreeSet<RecordId>>,
     /// The newest metadata that any node has applied.
     pub metadata: Metadata,
     /// Nodes whose disks have lost data since the cluster was last healthy.
@@ -47,7 +47,9 @@ impl Sim {
     pub fn event(&mut self, kind: &'static str, detail: impl std::fmt::Display) {
         self.tally.hit(kind);
         let time = self.now().0 / 1_000_000;
-        tracing::debug!("{time} ms: {kind}: {detail}");
+        if std::env::var_os("THALWEG_SIM_LOG").is_some() {
+            println!("{time} ms: {kind}: {detail}");
+        }
         self.events.push(format!("{time} ms: {kind}: {detail}"));
     }
 
