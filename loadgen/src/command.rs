@@ -6,6 +6,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use thalweg::cli::manual::{Shell, print_completions, write_pages};
 
 use crate::limits::LimitsArguments;
+#[cfg(feature = "pull-the-plug")]
 use crate::plug::{PlugArguments, VolatileDisk};
 use crate::results::ResultsArguments;
 use crate::rivals;
@@ -44,8 +45,10 @@ enum Command {
     /// Writes the tables and charts of loadgen/results anew, everything in one session
     Results(Box<ResultsArguments>),
     /// Cuts the power of brokers under load and counts the acknowledged records lost (root)
+    #[cfg(feature = "pull-the-plug")]
     PullThePlug(PlugArguments),
     /// The disk that forgets, of pull-the-plug
+    #[cfg(feature = "pull-the-plug")]
     #[command(hide = true)]
     VolatileDisk(VolatileDisk),
     /// What this machine's disk, loopback and cores can do
@@ -76,7 +79,9 @@ impl Arguments {
             Command::Versus(versus) => versus.run(),
             Command::Scale(scale) => scale.run(),
             Command::Results(results) => results.run(),
+            #[cfg(feature = "pull-the-plug")]
             Command::PullThePlug(plug) => plug.run(),
+            #[cfg(feature = "pull-the-plug")]
             Command::VolatileDisk(disk) => disk.serve(),
             Command::Limits(limits) => limits.run(),
             Command::Completions { shell } => {

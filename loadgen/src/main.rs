@@ -11,6 +11,7 @@ mod limits;
 mod metrics;
 mod pace;
 mod plot;
+#[cfg(feature = "pull-the-plug")]
 mod plug;
 mod presets;
 use thalweg::load::process;

@@ -99,18 +99,18 @@ pub struct Output {
     /// Write latency and throughput charts, SVG and PNG, with this name
     #[arg(long)]
     pub plot: Option<PathBuf>,
-    /// No PNG beside each SVG
+    /// No PNG beside each SVG; a build without the feature `png` never writes one
     #[arg(long)]
     pub svg_only: bool,
 }
 
 impl Output {
     pub fn formats(&self) -> Formats {
-        if self.svg_only {
-            Formats::Svg
-        } else {
-            Formats::SvgAndPng
+        #[cfg(feature = "png")]
+        if !self.svg_only {
+            return Formats::SvgAndPng;
         }
+        Formats::Svg
     }
 }
 

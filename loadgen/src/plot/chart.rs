@@ -4,7 +4,9 @@
 
 use std::path::Path;
 
-use plotters::backend::{BitMapBackend, SVGBackend};
+#[cfg(feature = "png")]
+use plotters::backend::BitMapBackend;
+use plotters::backend::SVGBackend;
 use plotters_backend::text_anchor::{HPos, Pos, VPos};
 use plotters_backend::{BackendColor, DrawingBackend, DrawingErrorKind};
 
@@ -21,6 +23,7 @@ const MARGIN: i32 = 24;
 /// Of the legend, which has as many rows as its names need.
 const ROW: i32 = 20;
 /// A PNG has 2 pixels for each unit of the chart, so that it stays sharp on a slide.
+#[cfg(feature = "png")]
 const SHARPNESS: i32 = 2;
 
 const BLACK: BackendColor = colour(0x22, 0x22, 0x22);
@@ -75,6 +78,7 @@ impl Chart {
             .map_err(|error| format!("{}: {error}", file.display()))
     }
 
+    #[cfg(feature = "png")]
     pub fn write_png(&self, file: &Path) -> Result<(), String> {
         let size = [WIDTH, self.height()].map(|it| (it * SHARPNESS) as u32);
         self.draw(Canvas(BitMapBackend::new(file, size.into()), SHARPNESS))

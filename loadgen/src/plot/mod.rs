@@ -22,6 +22,7 @@ const NINES_MAX: f64 = 6.0;
 /// Which files a chart becomes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Formats {
+    #[cfg(feature = "png")]
     SvgAndPng,
     /// For a repository.
     Svg,
@@ -89,6 +90,7 @@ pub fn draw_scaling(name: &Path, formats: Formats, curves: Vec<Curve>) -> Result
 fn write(chart: &Chart, name: &Path, kind: &str, formats: Formats) -> Result<(), String> {
     chart.write_svg(&with_suffix(name, &format!("-{kind}.svg")))?;
     match formats {
+        #[cfg(feature = "png")]
         Formats::SvgAndPng => chart.write_png(&with_suffix(name, &format!("-{kind}.png"))),
         Formats::Svg => Ok(()),
     }
@@ -252,6 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(feature = "png")]
     fn a_chart_of_a_run_is_written_as_svg_and_as_png() {
         let folder = std::env::temp_dir().join(format!("loadgen-plot-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();

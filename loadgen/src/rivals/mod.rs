@@ -18,4 +18,6 @@ pub use kafka::{Kafka, KafkaCommand};
 pub use nodes::Nodes;
 pub use ready::wait_until_ready;
 pub use seat::Seat;
-pub use thalweg::{Thalweg, beside_us};
+pub use thalweg::Thalweg;
+#[cfg(feature = "pull-the-plug")]
+pub use thalweg::beside_us;
