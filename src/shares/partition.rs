@@ -211,7 +211,9 @@ impl SharePartition {
         self.may_renew = config.may_renew;
     }
 
+    /// The state to persist.
     pub fn saved(&self) -> Saved {
+        self.assert_contiguous();
         let run = |(first, run): (&i64, &Run)| {
             let state = match run.state {
                 // The next leader does not know who has it.
@@ -544,8 +546,40 @@ impl SharePartition {
             .first_entry()
             .filter(|run| run.get().state.is_done())
         {
-            self.start = first.remove().last + 1;
+            let next = first.remove().last + 1;
+            assert!(
+                self.start < next,
+                "start {} goes back to {next}",
+                self.start
+            );
+            self.start = next;
         }
+        let first = self.runs.keys().next().copied();
+        assert!(
+            self.start <= self.end,
+            "start {} > end {}",
+            self.start,
+            self.end
+        );
+        assert_eq!(
+            first.unwrap_or(self.end),
+            self.start,
+            "the first run begins elsewhere"
+        );
+    }
+
+    /// Asserts that the runs cover `start..end` in order and without gaps, and that the start
+    /// offset has passed every finished run at the front.
+    fn assert_contiguous(&self) {
+        let mut next = self.start;
+        for (first, run) in &self.runs {
+            assert_eq!(*first, next, "a gap or an overlap before {run:?}");
+            assert!(*first <= run.last, "an empty run at {first}: {run:?}");
+            next = run.last + 1;
+        }
+        assert_eq!(next, self.end, "the last run ends elsewhere");
+        let front = self.runs.values().next();
+        assert!(front.is_none_or(|run| !run.state.is_done()), "{front:?}");
     }
 }
 

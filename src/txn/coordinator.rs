@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::ask::{Answer, Ask, Caller, Described, Filter, Id, Listed, Place, Producer, Then};
+use super::ask::{Answer, Ask, Caller, Id, Place, Producer, Then};
 use super::config::TxnConfig;
 use super::error::TxnError;
 use super::held_up::{HeldUp, LONG_MS};
+use super::invariants::assert_transition;
 use super::records::Record;
 use super::transaction::{State, Transaction, Verdict};
 use crate::base::limits::TRANSACTION_MEMORY_BYTES;
@@ -87,7 +88,8 @@ pub(super) struct Entry {
     pub partition: u32,
     /// As it is on disk; None: its first record is on its way.
     pub transaction: Option<Transaction>,
-    pub is_writing: bool,
+    /// The write of its next state, until that is durable.
+    writing: Option<WriteId>,
     /// Partitions that have not confirmed the end of the transaction.
     unmarked: BTreeSet<Place>,
     waiting: VecDeque<(Caller, Ask)>,
@@ -122,12 +124,16 @@ impl Entry {
         Self {
             partition,
             transaction,
-            is_writing: false,
+            writing: None,
             unmarked: BTreeSet::new(),
             waiting: VecDeque::new(),
             alarm: None,
             told: None,
         }
+    }
+
+    fn is_writing(&self) -> bool {
+        self.writing.is_some()
     }
 
     /// What it takes under this name.
@@ -204,7 +210,7 @@ impl Transactions {
                 .push((caller, ask.refused(TxnError::InvalidMapping)));
         };
         let verdict = match &entry.transaction {
-            _ if entry.is_writing => Ok(Verdict::Wait),
+            _ if entry.is_writing() => Ok(Verdict::Wait),
             Some(known) => judge(known, &ask, now.wall),
             None => first(&ask, now.wall),
         };
@@ -247,20 +253,21 @@ impl Transactions {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
-        entry.is_writing = true;
-        let (partition, record) = (entry.partition, Record::of(&id, next.as_ref()));
-        self.stage(partition, vec![record], (id, next, answer), out);
-    }
-
-    fn stage(&mut self, partition: u32, records: Vec<Record>, open: Open, out: &mut Effects) {
+        assert_eq!(entry.writing, None, "{id}: two writes at a time");
+        assert!(
+            entry.unmarked.is_empty(),
+            "{id}: a write while markers are missing"
+        );
+        assert_transition(&id, entry.transaction.as_ref(), next.as_ref());
         self.next_write += 1;
-        let id = WriteId(self.next_write);
-        self.writes.insert(id, open);
+        let write = WriteId(self.next_write);
+        entry.writing = Some(write);
         out.writes.push(Write {
-            id,
-            partition,
-            records,
+            id: write,
+            partition: entry.partition,
+            records: vec![Record::of(&id, next.as_ref())],
         });
+        self.writes.insert(write, (id, next, answer));
     }
 
     /// The write is durable, or can not be made. Called for every write, for those of one partition
@@ -282,11 +289,12 @@ impl Transactions {
             };
             out.answers.push((caller, answer));
         }
-        // Another node may coordinate the id by now.
-        let Some(entry) = self.entries.get_mut(&id) else {
+        // Another node may coordinate the id by now, or the id was loaded again since the write.
+        let entry = self.entries.get_mut(&id);
+        let Some(entry) = entry.filter(|entry| entry.writing == Some(write)) else {
             return;
         };
-        entry.is_writing = false;
+        entry.writing = None;
         match result {
             Ok(()) => {
                 self.usage -= entry.bytes(&id);
@@ -340,7 +348,7 @@ impl Transactions {
         let Some(transaction) = &entry.transaction else {
             return;
         };
-        let Some(commits) = transaction.state.decision().filter(|_| !entry.is_writing) else {
+        let Some(commits) = transaction.state.decision().filter(|_| !entry.is_writing()) else {
             return;
         };
         if entry.unmarked.is_empty() {
@@ -381,7 +389,7 @@ impl Transactions {
         while let Some(entry) = self.entries.get_mut(id) {
             let known = entry.transaction.as_ref();
             let is_ending = known.is_some_and(|known| known.state.decision().is_some());
-            if entry.is_writing || is_ending {
+            if entry.is_writing() || is_ending {
                 return;
             }
             let partition = entry.partition;
@@ -465,7 +473,7 @@ impl Transactions {
         let Some(entry) = self.entries.get(id) else {
             return;
         };
-        let Some(transaction) = entry.transaction.as_ref().filter(|_| !entry.is_writing) else {
+        let Some(transaction) = entry.transaction.as_ref().filter(|_| !entry.is_writing()) else {
             return self.set_alarm(id, Some(now.ticks + RETRY_WAIT));
         };
         out.held_up.push(HeldUp::by(id, transaction, now.wall));
@@ -481,7 +489,7 @@ impl Transactions {
         let mut over = Vec::new();
         for (id, entry) in rest.by_ref().take(EXPIRY_PER_TICK) {
             let idle = entry.transaction.as_ref().filter(|known| {
-                !entry.is_writing
+                !entry.is_writing()
                     && known.state != State::Ongoing
                     && known.state.decision().is_none()
             });
@@ -500,39 +508,6 @@ impl Transactions {
 
     fn is_over(&self, known: &Transaction, wall: WallMs) -> bool {
         wall.0.saturating_sub(known.updated.0) >= self.config.expiration_ms
-    }
-
-    fn described(&self, id: &Id) -> Result<Box<Described>, TxnError> {
-        let entry = self.entries.get(id).ok_or(TxnError::NotFound)?;
-        let known = entry.transaction.as_ref().ok_or(TxnError::NotFound)?;
-        Ok(Box::new(Described {
-            state: known.state,
-            producer: known.producer,
-            timeout_ms: known.timeout_ms,
-            since: known.since,
-            places: known.places.iter().cloned().collect(),
-            client: known.client.clone(),
-        }))
-    }
-
-    fn listed(&self, filter: &Filter, now: WallMs) -> Vec<Listed> {
-        let lasts = |known: &Transaction, span: i64| {
-            let since = known.since;
-            since.is_some_and(|since| now.0.saturating_sub(since.0) > span)
-        };
-        let all = self.entries.iter();
-        let listed = all.filter_map(|(id, entry)| {
-            let known = entry.transaction.as_ref()?;
-            let is_wanted = (filter.states.is_empty() || filter.states.contains(&known.state))
-                && (filter.producers.is_empty() || filter.producers.contains(&known.producer.id))
-                && filter.longer_than_ms.is_none_or(|span| lasts(known, span));
-            is_wanted.then(|| Listed {
-                id: id.clone(),
-                producer: known.producer.id,
-                state: known.state,
-            })
-        });
-        listed.collect()
     }
 
     /// Another node coordinates the ids of this partition, or the broker stops: who waits is told

@@ -23,6 +23,8 @@ pub mod error;
 mod transaction;
 
 mod held_up;
+mod invariants;
+mod listing;
 mod records;
 mod restore;
 

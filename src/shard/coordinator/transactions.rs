@@ -84,6 +84,9 @@ impl TransactionCoordinator {
         let mut effects = Effects::default();
         decide(&mut self.transactions, turn, &mut effects);
         effects.tell();
+        for mark in &effects.marks {
+            self.transactions.assert_decided(mark);
+        }
         for write in effects.writes {
             self.write(write, turn);
         }
