@@ -240,10 +240,9 @@ pub const CHECKED_BYTES_PER_TURN_MAX: ByteCount = ByteCount::mib(1);
 /// about 0.2 ms. A larger batch is taken alone.
 pub const PRODUCE_BYTES_PER_TURN_MAX: ByteCount = ByteCount::mib(1);
 
-/// Batches of transactions that a shard remembers to have turned away, as their coordinator did not
-/// answer, until they come again: as many producers may lose theirs at once. Each look at one that
-/// is not in its transaction yet goes through all of them.
-pub const TURNED_AWAY_MAX: usize = 1_000;
+/// Refused batches that a shard remembers until they are resent, one per producer and partition.
+/// They take about 150 bytes each.
+pub const REFUSALS_MAX: usize = 20_000;
 
 /// Batches that their topic stores in another codec (`compression.type`) are converted on another
 /// thread, which has other work of the core as well. It gets two lots of a shard at a time, so that

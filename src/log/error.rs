@@ -49,6 +49,9 @@ pub enum LogError {
     /// The batch neither repeats nor follows the producer's last one
     /// (OUT_OF_ORDER_SEQUENCE_NUMBER).
     OutOfOrderSequence { expected: i32, found: i32 },
+    /// An earlier batch of the producer is not in the log, and may have been refused with a
+    /// retriable error (NOT_LEADER_OR_FOLLOWER). The producer resends its batches in order.
+    EarlierBatchMissing,
     /// A newer producer with this id has written here (INVALID_PRODUCER_EPOCH).
     InvalidProducerEpoch { current: i16, found: i16 },
     /// A plain batch within the producer's own transaction (INVALID_TXN_STATE).

@@ -1,7 +1,7 @@
 //! What partitions know of their producers, for those who ask.
 
 use super::error::LogError;
-use super::offset::Offset;
+use super::offset::{LeaderEpoch, Offset};
 use super::partitions::Partitions;
 use crate::base::Now;
 use crate::journal::StreamId;
@@ -22,6 +22,18 @@ pub struct ProducerFacts {
 }
 
 impl Partitions {
+    /// The leader epoch that a partition is in. None: the partition is not here.
+    pub fn leader_epoch(&self, stream: StreamId) -> Option<LeaderEpoch> {
+        Some(self.find(stream)?.epoch)
+    }
+
+    /// The epoch of the coordinator that wrote the producer's last marker in a partition.
+    pub fn coordinator_epoch(&self, stream: StreamId, producer: i64) -> Option<LeaderEpoch> {
+        let mut producers = self.find(stream)?.producers.iter();
+        let known = producers.find(|known| known.id == producer)?;
+        Some(LeaderEpoch(known.coordinator_epoch))
+    }
+
     /// The producers that a partition remembers, by id.
     pub fn producers(&self, stream: StreamId, now: Now) -> Result<Vec<ProducerFacts>, LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;

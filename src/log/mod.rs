@@ -67,6 +67,7 @@ pub use inquiries::ProducerFacts;
 pub use key_reads::COMPACTION_READ;
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 pub use partitions::{Append, Appended, Deleted, PartitionFacts, Partitions, PartitionsSettings};
+pub use producers::FirstSequence;
 pub use read::{
     Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadAsk, ReadPlan, RecordSearch, SearchPlan,
 };

@@ -8,7 +8,7 @@ use super::config::TopicConfig;
 use super::epochs::Epochs;
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
-use super::producers::{Kept, Producers};
+use super::producers::{FirstSequence, Kept, Producers};
 use super::replicated::SetNumber;
 use super::retention_arrivals::Arrivals;
 use super::settled::Decided;
@@ -109,6 +109,7 @@ impl Partition {
     pub fn judge(
         &self,
         batch: &CheckedBatch,
+        first: FirstSequence,
         check: &mut Option<Box<RecordCheck>>,
         now: Now,
         expiration: Span,
@@ -128,7 +129,7 @@ impl Partition {
             return Ok(Verdict::Unfinished);
         };
         if let Some(claim) = claim {
-            self.producers.check(&claim, now.ticks, expiration)?;
+            self.producers.check(&claim, first, now.ticks, expiration)?;
             if !batch.header.is_transactional() && self.open_transaction(claim.id).is_some() {
                 return Err(LogError::InvalidTransactionState);
             }

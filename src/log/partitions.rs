@@ -10,7 +10,7 @@ use super::error::LogError;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
-use super::producers::{Kept, ProducerCount};
+use super::producers::{FirstSequence, Kept, ProducerCount};
 use super::replicated::SetNumber;
 use super::settled::Settled;
 use super::streams::StreamMap;
@@ -180,6 +180,20 @@ impl Partitions {
         token: Option<AckToken>,
         now: Now,
     ) -> Result<Append, LogError> {
+        let batch = (batch, FirstSequence::Any);
+        self.append_from(journal, stream, batch, check, token, now)
+    }
+
+    /// As `append`, with a rule for producers of which the partition remembers no batch.
+    pub fn append_from(
+        &mut self,
+        journal: &mut Journal,
+        stream: StreamId,
+        (batch, first): (&CheckedBatch, FirstSequence),
+        check: &mut Option<Box<RecordCheck>>,
+        token: Option<AckToken>,
+        now: Now,
+    ) -> Result<Append, LogError> {
         if journal.failure().is_some() {
             return Err(JournalError::Stopped.into());
         }
@@ -189,7 +203,8 @@ impl Partitions {
             return Err(LogError::NotLeader);
         }
         let expiration = self.settings.producer_expiration;
-        let stamped = match partition.judge(batch, check, now, expiration, &mut self.walked)? {
+        let walked = &mut self.walked;
+        let stamped = match partition.judge(batch, first, check, now, expiration, walked)? {
             Verdict::Append(stamped) => stamped,
             Verdict::Repeated(kept) => return self.repeat(place, kept, token).map(Append::Done),
             Verdict::Unfinished => return Ok(Append::Unfinished),

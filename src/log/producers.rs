@@ -25,6 +25,24 @@ pub(super) struct Claim {
     pub count: u32,
 }
 
+/// The sequences that a partition accepts from a producer of which it remembers no batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstSequence {
+    /// Only 0. Any other is `LogError::EarlierBatchMissing`.
+    Zero,
+    /// Any, as in Kafka (KIP-360): the partition may have forgotten the producer's earlier batches.
+    Any,
+}
+
+impl FirstSequence {
+    fn check(self, claim: &Claim) -> Result<(), LogError> {
+        if self == Self::Zero && claim.base_sequence > 0 {
+            return Err(LogError::EarlierBatchMissing);
+        }
+        Ok(())
+    }
+}
+
 impl Claim {
     /// Offsets that are committed in a transaction have no sequence: the coordinator of their group
     /// writes them.
@@ -168,10 +186,15 @@ impl Producers {
     }
 
     /// Whether a batch that is no repetition may follow.
-    pub fn check(&self, claim: &Claim, now: Ticks, expiration: Span) -> Result<(), LogError> {
+    pub fn check(
+        &self,
+        claim: &Claim,
+        first: FirstSequence,
+        now: Ticks,
+        expiration: Span,
+    ) -> Result<(), LogError> {
         let Ok(place) = self.find(claim.id) else {
-            // Its records may all have been deleted since it wrote: any sequence is right.
-            return Ok(());
+            return first.check(claim);
         };
         let producer = &self.list[place];
         if claim.epoch < producer.epoch {
@@ -186,9 +209,9 @@ impl Producers {
         let expired = now.since(producer.seen) >= expiration;
         let expected = match producer.last() {
             _ if claim.epoch > producer.epoch => 0,
-            _ if expired => return Ok(()),
+            _ if expired => return first.check(claim),
             Some(last) => last.next_sequence(),
-            None => return Ok(()),
+            None => return first.check(claim),
         };
         if claim.base_sequence != expected {
             return Err(LogError::OutOfOrderSequence {

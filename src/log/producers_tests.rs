@@ -20,7 +20,7 @@ impl World {
         if let Some(kept) = self.producers.repeated(&claim) {
             return Ok(kept.base_offset);
         }
-        self.producers.check(&claim, now, DAY)?;
+        self.producers.check(&claim, FirstSequence::Any, now, DAY)?;
         let base = Offset(self.end);
         self.producers.note(&claim, base, -1, now);
         self.end += i64::from(claim.count);

@@ -87,7 +87,14 @@ impl World {
             self.live.epoch = LeaderEpoch(self.live.epoch.0 + 1 + self.random.below(2) as i32);
         }
         let batch = self.draw();
-        let stamped = match self.live.judge(&batch, &mut None, NOW, DAY, &mut 0) {
+        let stamped = match self.live.judge(
+            &batch,
+            crate::log::FirstSequence::Any,
+            &mut None,
+            NOW,
+            DAY,
+            &mut 0,
+        ) {
             Ok(Verdict::Append(stamped)) => stamped,
             Ok(Verdict::Repeated(_)) => return,
             Ok(Verdict::Unfinished) => panic!("one turn is enough for these"),

@@ -74,6 +74,9 @@ impl Partitions {
         let unwanted: Vec<StreamId> = unwanted.collect();
         for stream in unwanted {
             self.forget(stream);
+            // After a snapshot on a running node, fetches may be waiting for the partition.
+            self.waiters.disturbed(stream);
+            self.watches.changed(stream);
             self.dropping.push_back(stream);
         }
         self.drop_streams(journal)

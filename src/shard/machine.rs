@@ -261,8 +261,6 @@ impl Shard {
                         .check_timeouts(id, now, &mut self.turn.timers);
                 }
                 Timer::ConnectionQuota => self.clients.connection_quota_timer(&mut self.turn),
-                // They leave as this turn ends.
-                Timer::Comeback => {}
                 Timer::Memory => self.clients.check_memory(&mut self.turn),
                 Timer::Groups => self.coordinator.wake(&mut self.turn),
                 Timer::GroupLoad => {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::{ByteCount, ShardId, Ticks};
+use crate::base::{ByteCount, NodeId, ShardId, Ticks};
 use crate::cluster::{Change, Command, Metadata, Refusal};
 use crate::groups::{Answer, Ask};
 use crate::journal::{Slice, StreamId};
@@ -26,11 +26,11 @@ use crate::shard::connection::slots::Slot;
 use crate::shard::connection::{Connection, QuotaError, QuotaKey};
 use crate::shard::metadata::quorum_seen::QuorumSeen;
 use crate::shares::{self, Ack, Acquired, Cause, ShareError};
-use crate::txn;
 use crate::wire::batch::CheckedBatch;
 use crate::wire::{ReplyTo, Request, StrBytes, WireError};
 
 use super::timers::Token;
+pub use super::txn_message::{PeerReply, TransactionOf, TxnMessage, Verification};
 
 /// The index of a partition among all partitions of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,8 +97,6 @@ pub enum Message {
     Quorum(Box<QuorumSeen>),
     /// To all others, during shutdown: the sender has no outstanding replies.
     Drained,
-    /// To all others: the sender ends a connection to send its client on (`connection::parting`).
-    Parting,
 
     /// To all others: the new listeners. Sent before the metadata change that configures them.
     Listeners(Vec<Listener>),
@@ -225,6 +223,15 @@ pub enum ShareMessage {
     },
     /// To the sender itself, which knows where partitions are led: write these. `Answer` follows.
     Bury { token: Token, letters: Box<Letters> },
+    /// To shard 0: send this request to a node that lacks the sender's shard. `Answer` follows.
+    Relay {
+        token: Token,
+        place: Place,
+        to: NodeId,
+        frame: Bytes,
+        /// The answer if the node cannot be reached.
+        refusal: Box<shares::Answer>,
+    },
 }
 
 /// Dead letters about neighbouring records of a partition.
@@ -299,28 +306,6 @@ pub enum LendError {
     Log(LogError),
 }
 
-#[derive(Debug)]
-pub enum TxnMessage {
-    /// To a coordinator: a question about a transactional id in this partition of
-    /// `__transaction_state`.
-    Ask {
-        token: Token,
-        place: Place,
-        partition: u32,
-        ask: Box<txn::Ask>,
-    },
-    /// Its reply.
-    Answer {
-        token: Token,
-        place: Place,
-        answer: Box<txn::Answer>,
-    },
-    /// To the sender itself, which knows where coordinators are: ask this one. `Answer` follows.
-    Verify { token: Token, ask: Box<txn::Ask> },
-    /// To the sender itself, which knows where partitions are led: write this marker.
-    Mark { token: Token, mark: Box<txn::Mark> },
-}
-
 impl Message {
     /// Batches that the broker itself writes. Nobody gives up waiting for them.
     pub fn own_batches(token: Token, parts: Vec<ProducePart>) -> Self {
@@ -339,19 +324,8 @@ pub struct ProducePart {
     pub place: Place,
     pub stream: StreamId,
     pub batch: CheckedBatch,
-    /// The transaction that the batch says it belongs to, until its coordinator has said so, too.
+    /// The transaction that the batch says it belongs to, which its coordinator has to confirm.
     pub unverified: Option<Box<TransactionOf>>,
-}
-
-/// What a coordinator has to know to verify a batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionOf {
-    pub id: Arc<str>,
-    /// The topic's name and the partition.
-    pub place: (Arc<str>, i32),
-    /// The partition becomes part of the transaction if it is not yet: newer clients leave that to
-    /// the broker (KIP-890).
-    pub joins: bool,
 }
 
 /// The batches for each owner. Mostly there is one.

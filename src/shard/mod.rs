@@ -9,7 +9,7 @@
 //! *clients* bring frames, *api* answers them; *partitions* append and read, the *coordinator* runs
 //! groups, *lending* lends records to share groups, *metadata* says who has what. Each of these is
 //! a folder with a door of its own, which keeps its own state and gets what else it needs, above
-//! all the `turn`; only `api` knows `Shard`.
+//! all the `turn`; only `api` and `changes` know `Shard`.
 //! What moves several of them at once is in the files here, and so is the way of a message.
 //!
 //! A request passes through:
@@ -32,6 +32,7 @@ mod route;
 mod message;
 mod timers;
 mod turn;
+mod txn_message;
 
 mod config;
 

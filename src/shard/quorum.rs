@@ -126,9 +126,11 @@ impl Shard {
             return;
         }
         match (self.metadata.quorum.is_cut_off(), seen.is_cut_off()) {
+            // A journal that is being sealed takes no changes, whatever room its disk has.
+            _ if self.life.stopping.is_some() => {}
             (false, true) if seen.missed.is_empty() => tracing::warn!(
-                "the disk has no room for changes of the metadata: until it has, this node takes \
-                 records only for partitions that it alone has"
+                "the disk has no room for changes of the metadata, or is too slow for them: until \
+                 they are written, this node takes records only for partitions that it alone has"
             ),
             (false, true) => tracing::warn!(
                 missed = ?seen.missed,

@@ -36,7 +36,6 @@ impl Shard {
             Message::Troubled { is_so } => self.shard_troubled(from, is_so),
             Message::Quorum(seen) => self.learn_quorum(*seen),
             Message::Drained => self.shard_drained(from),
-            Message::Parting => self.clients.connections.comebacks.expect(turn.now.ticks),
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
             Message::KnownClient(client) => self.clients.learn(client, turn),
@@ -125,6 +124,13 @@ impl Shard {
                 turn.tell(from, Message::Share(message));
             }
             ShareMessage::Bury { token, letters } => self.bury(token, &letters),
+            ShareMessage::Relay {
+                token,
+                place,
+                to,
+                frame,
+                refusal,
+            } => self.relay_of_shares((from, token, place), to, &frame, *refusal),
         }
     }
 
@@ -135,16 +141,16 @@ impl Shard {
                 place,
                 partition,
                 ask,
-            } => {
-                let asked = (from, token, place);
-                (self.transactions).asked(asked, partition, *ask, &mut self.turn);
-            }
+                newest,
+            } => self.coordinator_asked((from, token, place), partition, *ask, newest),
             TxnMessage::Answer {
                 token,
                 place,
                 answer,
             } => self.transacted(token, place, *answer),
-            TxnMessage::Verify { token, ask } => self.verify(token, *ask),
+            TxnMessage::Verify { token, ask, newest } => self.verify(token, *ask, newest),
+            TxnMessage::Relay { token, to, frame } => self.relay_request((from, token), to, &frame),
+            TxnMessage::Relayed { token, reply } => self.peer_replied(token, reply),
             TxnMessage::Mark { token, mark } => self.mark(token, &mark),
         }
     }

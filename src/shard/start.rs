@@ -7,7 +7,6 @@ use crate::groups::OFFSETS_TOPIC;
 use crate::log::{LeaderEpoch, LogError, SetNumber};
 use crate::shard::api::calls::Call;
 use crate::shard::clients::listeners::ListenState;
-use crate::shard::metadata::Unapplied;
 use crate::shard::metadata::controller::Controller;
 use crate::shard::partitions::damage::{
     report_lost_changes, report_lost_metadata, report_lost_partitions, report_stray_records,
@@ -131,19 +130,24 @@ impl Shard {
 
     /// Shard 0 has sent the metadata: opens this shard's partitions.
     pub(super) fn metadata_received(&mut self, metadata: Metadata) {
-        let is_first = self.metadata.known.is_none();
-        self.metadata.changes = Unapplied::default();
-        self.metadata.known = Some(metadata);
-        self.metadata.is_current = true;
-        self.load_broker_configs();
-        if self.open_partitions() {
-            match is_first {
-                true => self.metadata_ready(),
-                false => self.replicas_changed(),
+        let version = metadata.version();
+        if self.metadata.known.is_some() {
+            if !self.install_snapshot(metadata) {
+                return;
             }
-            let epoch = self.owner.partitions.latest_epoch();
-            self.turn.tell(ShardId::ZERO, Message::Joined { epoch });
+            // Supersedes acknowledgements of older changes that may still be on their way.
+            self.turn.tell(ShardId::ZERO, Message::Applied { version });
+        } else {
+            self.metadata.known = Some(metadata);
+            self.metadata.is_current = true;
+            self.load_broker_configs();
+            if !self.open_partitions() {
+                return;
+            }
+            self.metadata_ready();
         }
+        let epoch = self.owner.partitions.latest_epoch();
+        self.turn.tell(ShardId::ZERO, Message::Joined { epoch });
     }
 
     /// Shard 0: another shard has opened its partitions.
@@ -350,11 +354,11 @@ impl Shard {
     /// the metadata, and not what has changed.
     fn metadata_replaced(&mut self) {
         tracing::info!("the metadata was replaced by a snapshot, as this node was far behind");
-        self.metadata.changes = Unapplied::default();
-        if !self.adopt_metadata() {
+        let quorum = self.controller.as_mut().and_then(Controller::quorum);
+        let snapshot = quorum.map(|quorum| quorum.metadata().clone());
+        if !snapshot.is_some_and(|snapshot| self.install_snapshot(snapshot)) {
             return;
         }
-        self.replicas_changed();
         for shard in self.config.shards.clone() {
             if shard != self.id {
                 self.join_requested(shard);

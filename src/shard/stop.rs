@@ -2,8 +2,7 @@
 //! seals the journal.
 //!
 //! One node of several first gives away what it leads, and serves on until that is done and clients
-//! have heard of it: from a closed connection most would not learn who leads now. What producers
-//! still send that would wait after a refusal is passed on (`api::produce::passing`).
+//! have heard of it: from a closed connection most would not learn who leads now.
 
 use std::collections::BTreeSet;
 

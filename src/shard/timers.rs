@@ -21,8 +21,6 @@ pub enum Timer {
     Connection(ConnectionId),
     /// The connection creation rate admits the next connection.
     ConnectionQuota,
-    /// Replies to clients that came back too soon may leave.
-    Comeback,
     /// Request memory may still be used up, by frames that make no progress.
     Memory,
     /// A member's session or a rebalance may have timed out.

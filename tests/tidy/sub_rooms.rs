@@ -36,7 +36,7 @@ const DIVIDED: &[Divided] = &[
     },
     Divided {
         room: "shard",
-        face: ("Shard", "api"),
+        face: ("Shard", "api changes"),
         words: "timers",
         sub_rooms: &[
             ("config", ""),
@@ -47,6 +47,7 @@ const DIVIDED: &[Divided] = &[
             ("metadata", "config message turn"),
             ("coordinator", "partitions message turn"),
             ("lending", "config coordinator partitions message turn"),
+            ("changes", "config message clients metadata machine"),
             (
                 "api",
                 "config connection message turn clients partitions metadata coordinator machine",

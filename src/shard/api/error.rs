@@ -127,6 +127,7 @@ impl From<LogError> for ApiError {
             LogError::EndNotKnown
             | LogError::FencedLeaderEpoch { .. }
             | LogError::UnknownLeaderEpoch { .. }
+            | LogError::EarlierBatchMissing
             | LogError::NotLeader => led_elsewhere(&error),
             LogError::TimedOut
             | LogError::NotEnoughReplicas
@@ -185,6 +186,10 @@ fn not_of_a_transaction(error: &LogError) -> ApiError {
 /// The partition has another leader than the client, or this node, thinks.
 fn led_elsewhere(error: &LogError) -> ApiError {
     let (code, message) = match error {
+        LogError::EarlierBatchMissing => (
+            ErrorCode::NotLeaderOrFollower,
+            "an earlier batch of the producer is missing; resend from the oldest one in flight",
+        ),
         LogError::EndNotKnown => (
             ErrorCode::OffsetNotAvailable,
             "the partition has a new leader, which is about to know its end",

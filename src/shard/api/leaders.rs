@@ -12,6 +12,7 @@ use crate::cluster::Uuid;
 use crate::runtime::ConnectionId;
 use crate::shard::api::produce::call::ProduceCall;
 use crate::shard::machine::Shard;
+use crate::shard::message::RequestContext;
 use crate::wire::ErrorCode;
 use crate::wire::fetch_reply::{FetchReply, LeaderAndEpoch};
 use crate::wire::messages::ProduceResponse;
@@ -21,8 +22,23 @@ use crate::wire::messages::produce_response::{LeaderIdAndEpoch, NodeEndpoint};
 const REFUSAL_WAIT_MAX: Span = Span::millis(100);
 
 impl Shard {
+    /// Whether a request comes from librdkafka, to a node of a cluster.
+    pub(super) fn is_of_rdkafka(&self, context: &RequestContext) -> bool {
+        let client = || self.clients.connections.get(context.connection);
+        self.nodes.is_some() && client().is_some_and(|client| client.view.library().is_rdkafka())
+    }
+
+    /// Answers a Produce whose partitions all have their outcome, now or with `send_refusals`.
+    pub(super) fn conclude_produce(&mut self, call: Box<ProduceCall>) {
+        if self.is_ahead_of_leaders(&call) {
+            let until = self.turn.now.ticks + REFUSAL_WAIT_MAX;
+            return self.requests.refusals.push((until, call));
+        }
+        self.answer_produce(&call);
+    }
+
     /// Whether a request names partitions whose new leaders may not know that they lead.
-    pub(super) fn is_ahead_of_leaders(&self, call: &ProduceCall) -> bool {
+    fn is_ahead_of_leaders(&self, call: &ProduceCall) -> bool {
         let Some(nodes) = &self.nodes else {
             return false;
         };
@@ -36,20 +52,25 @@ impl Shard {
         })
     }
 
-    /// The reply is complete, and leaves with `send_refusals`.
-    pub(super) fn refuse_later(&mut self, call: Box<ProduceCall>) {
-        let until = self.turn.now.ticks + REFUSAL_WAIT_MAX;
-        self.requests.refusals.push((until, call));
-    }
-
-    /// Once a turn: answers those whose leaders know now.
+    /// Once per turn: sends the refusals whose new leaders know by now that they lead.
     pub(in crate::shard) fn send_refusals(&mut self) {
         for (until, call) in std::mem::take(&mut self.requests.refusals) {
-            let must_wait = self.is_ahead_of_leaders(&call) || self.waits_for_others(&call);
-            match must_wait && self.turn.now.ticks < until {
-                true => self.requests.refusals.push((until, call)),
-                false => self.pass_or_answer(call),
+            if self.is_ahead_of_leaders(&call) && self.turn.now.ticks < until {
+                self.requests.refusals.push((until, call));
+            } else {
+                self.answer_produce(&call);
             }
+        }
+    }
+
+    /// Starts a `ReplyHold` if an idempotent batch of librdkafka is refused. Other producers have
+    /// no limit of five requests in flight, so some request might always lack its reply.
+    pub(super) fn hold_replies_after_refusal(&mut self, call: &ProduceCall) {
+        let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
+        if refused.any(|part| part.is_idempotent)
+            && let Some(client) = self.clients.connections.get_mut(call.context.connection)
+        {
+            client.reply_hold.begin(self.turn.now.ticks);
         }
     }
 
@@ -69,17 +90,16 @@ impl Shard {
         connection: ConnectionId,
         response: &mut ProduceResponse,
     ) {
-        let own = self.config.node.broker_id();
+        if self.nodes.is_none() {
+            return;
+        }
         let mut leaders = BTreeSet::new();
         for topic in &mut response.responses {
             for partition in &mut topic.partition_responses {
-                let is_refused = partition.error_code == ErrorCode::NotLeaderOrFollower.code();
-                if !is_refused && partition.error_code != ErrorCode::None.code() {
+                if partition.error_code != ErrorCode::NotLeaderOrFollower.code() {
                     continue;
                 }
-                let leader = self.leader_of(&topic.name, topic.topic_id, partition.index);
-                // What was appended may have been passed on.
-                if let Some(leader) = leader.filter(|it| is_refused || it.broker_id != own) {
+                if let Some(leader) = self.leader_of(&topic.name, topic.topic_id, partition.index) {
                     leaders.insert(leader.broker_id);
                     partition.current_leader = LeaderIdAndEpoch::default()
                         .with_leader_id(leader.broker_id.into())

@@ -16,7 +16,6 @@ use super::metadata::rousing::Roused;
 use super::metrics::RequestMetrics;
 use super::produce::call::ProduceCall;
 use super::produce::conversions::WaitingConversions;
-use super::produce::passing::Passing;
 use super::shares::links::ShareLinks;
 
 #[derive(Debug)]
@@ -38,8 +37,6 @@ pub struct Requests {
     pub informed: BTreeSet<ConnectionId>,
     /// Clients that have to ask who leads, and may not.
     pub roused: Roused,
-    /// Batches for partitions that have a new leader.
-    pub passing: Passing,
     /// Questions about share groups between nodes.
     pub share_links: ShareLinks,
     pub producer_ids: ProducerIds,
@@ -60,7 +57,6 @@ impl Requests {
             inquiries: Vec::new(),
             informed: BTreeSet::new(),
             roused: Roused::default(),
-            passing: Passing::default(),
             share_links: ShareLinks::default(),
             producer_ids: ProducerIds::default(),
             metadata_cache: MetadataCache::default(),

@@ -13,7 +13,6 @@ use crate::base::{IdMap, Span, Ticks, limits};
 use crate::runtime::{Actions, ConnectionId, DetachedSocket};
 use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
-use crate::shard::connection::parting::{Comebacks, Farewell};
 use crate::shard::connection::request_memory::RequestMemory;
 use crate::shard::connection::slots::Slot;
 use crate::shard::connection::{Connection, Lingering, QuotaKey, Timeout};
@@ -41,7 +40,6 @@ pub struct Connections {
     to_attach: Vec<DetachedSocket>,
     /// The state of migrated connections whose `Attached` is awaited, in that order.
     attaching: VecDeque<Connection>,
-    pub comebacks: Comebacks,
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
     limits: ConnectionLimits,
@@ -57,7 +55,6 @@ impl Connections {
             resets: Vec::new(),
             to_attach: Vec::new(),
             attaching: VecDeque::new(),
-            comebacks: Comebacks::default(),
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
             limits: config.connections,
@@ -391,19 +388,10 @@ impl Connections {
         if connection.closing {
             return;
         }
-        if let Some(end) = connection.pause(&self.comebacks, now) {
-            timers.set(end, Timer::Comeback);
+        if connection.holds_replies(now) {
+            // The hold may be over in the next turn.
             return touch(&mut self.touched, id, connection);
         }
-        let ends_with_replies = match connection.farewell(now) {
-            Farewell::NotDue => false,
-            // Its time may be over in the next turn.
-            Farewell::Held => return touch(&mut self.touched, id, connection),
-            Farewell::Due => {
-                connection.end_gently();
-                connection.outbound.is_empty()
-            }
-        };
         // Mostly there is no more than one, which is sent in the vector that it has.
         let mut pieces = connection.slots.take_ready().unwrap_or_default();
         while let Some(reply) = connection.slots.take_ready() {
@@ -419,7 +407,7 @@ impl Connections {
         }
         if connection.rejected && !connection.eof {
             // While replies are queued the timeout of a stalled send applies, not this shorter one.
-            if !connection.outbound.is_empty() && !ends_with_replies {
+            if !connection.outbound.is_empty() {
                 return;
             }
             let bytes = 0;

@@ -9,8 +9,8 @@
 
 pub mod client_library;
 pub mod inbound;
-pub mod parting;
 pub mod peer_frames;
+mod reply_hold;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
@@ -30,7 +30,7 @@ use crate::shard::timers::Token;
 
 use inbound::Inbound;
 use outbound::Outbound;
-use parting::{Comebacks, Farewell, Parting};
+use reply_hold::ReplyHold;
 use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;
@@ -83,7 +83,7 @@ pub struct Connection {
     pub detaching: bool,
     /// Produce requests in flight that get no reply (acks=0).
     pub unacknowledged: usize,
-    pub parting: Parting,
+    pub reply_hold: ReplyHold,
     /// Its fetches that may wait for data.
     pub waiting_fetches: Vec<Token>,
     /// The members of share groups that read by it.
@@ -193,7 +193,7 @@ impl Connection {
             migrate_to: None,
             detaching: false,
             unacknowledged: 0,
-            parting: Parting::default(),
+            reply_hold: ReplyHold::default(),
             waiting_fetches: Vec::new(),
             shares: ShareSessions::default(),
             slicing: false,
@@ -277,23 +277,15 @@ impl Connection {
         self.rejected = true;
     }
 
-    /// See `Parting::may_pass`.
-    pub fn may_pass(&self, stays: bool, now: Ticks) -> bool {
-        self.parting.may_pass(self.opened, stays, now)
-    }
-
-    /// See `Comebacks::pause_of`.
-    pub fn pause(&self, comebacks: &Comebacks, now: Ticks) -> Option<Ticks> {
-        comebacks.pause_of(self.opened, now)
-    }
-
-    pub fn farewell(&mut self, now: Ticks) -> Farewell {
-        if !self.parting.holds() {
-            return Farewell::NotDue;
+    /// True if no reply may be sent in this turn; see `ReplyHold`.
+    pub fn holds_replies(&mut self, now: Ticks) -> bool {
+        if !self.reply_hold.is_active() {
+            return false;
         }
         let is_decoded = !self.draining && self.migrate_to.is_none();
         let is_answered = self.slots.are_ready() && (self.is_read() || !is_decoded);
-        self.parting.farewell(is_answered, now)
+        self.reply_hold.release_if_due(is_answered, now);
+        self.reply_hold.is_active()
     }
 
     /// No request is in flight and no reply is being sent.
@@ -384,17 +376,17 @@ mod tests {
     }
 
     #[test]
-    fn last_replies_wait_for_a_request_that_has_come_in_part_if_it_would_be_read() {
+    fn held_replies_wait_for_a_request_that_has_come_in_part_if_it_would_be_read() {
         let mut memory = request_memory::RequestMemory::new(ByteCount::mib(1));
         let frame = memory.begin_frame(crate::runtime::ConnectionId(1));
         let mut connection = opened();
-        connection.parting.passed(Ticks(0));
+        connection.reply_hold.begin(Ticks(0));
         connection.partial_frame = Some((frame, Ticks(0)));
-        assert_eq!(connection.farewell(Ticks(0)), Farewell::Held);
+        assert!(connection.holds_replies(Ticks(0)));
 
         connection.migrate_to = Some(ShardId(1));
 
-        assert_eq!(connection.farewell(Ticks(0)), Farewell::Due);
+        assert!(!connection.holds_replies(Ticks(0)));
     }
 
     #[test]

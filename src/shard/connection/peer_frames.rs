@@ -14,6 +14,7 @@ pub enum First {
     Verified = 70,
     Join = 71,
     SentAway = 72,
+    VerifyAt = 88,
     Ask = 96,
     Answer = 97,
     DeadLetters = 98,

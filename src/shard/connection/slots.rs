@@ -39,12 +39,6 @@ impl Slots {
         self.replies.pop_front().flatten()
     }
 
-    /// Every request before this one has its reply.
-    pub fn is_next(&self, slot: Slot) -> bool {
-        let before = slot.0.saturating_sub(self.first) as usize;
-        self.replies.iter().take(before).all(Option::is_some)
-    }
-
     /// Every request has its reply.
     pub fn are_ready(&self) -> bool {
         self.replies.iter().all(Option::is_some)
@@ -68,7 +62,6 @@ mod tests {
 
         slots.fill(second, reply("second"));
         assert_eq!(slots.take_ready(), None);
-        assert!(slots.is_next(first) && !slots.is_next(second));
 
         slots.fill(first, reply("first"));
         assert_eq!(slots.take_ready(), Some(reply("first")));

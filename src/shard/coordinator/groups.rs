@@ -12,7 +12,7 @@ use crate::groups::{
 };
 use crate::journal::JournalError;
 use crate::log::LogError;
-use crate::shard::message::{Message, Place, TransactionOf};
+use crate::shard::message::{Message, Place, TransactionOf, Verification};
 use crate::shard::timers::{Timer, Token};
 use crate::shard::turn::Turn;
 use crate::wire::batch::BatchBuilder;
@@ -104,6 +104,7 @@ impl Coordinator {
             id: holder.id.clone(),
             place: (OFFSETS_TOPIC.into(), write.partition as i32),
             joins: holder.joins,
+            verification: Verification::Needed,
         });
         let stream = self.log.streams.get(&write.partition).copied();
         match stream.and_then(|stream| append(stream, builder, records, unverified, turn)) {
@@ -200,6 +201,7 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::NotConverted
         | LogError::MalformedRecord { .. }
         | LogError::OutOfOrderSequence { .. }
+        | LogError::EarlierBatchMissing
         | LogError::NotVerified
         | LogError::OffsetOutOfRange { .. }
         | LogError::TimedOut

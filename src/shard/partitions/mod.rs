@@ -18,6 +18,7 @@ mod offsets;
 mod produce;
 mod query;
 mod reads;
+mod refusals;
 pub mod unverified;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -39,6 +40,7 @@ use acks::Acks;
 use budget::Budget;
 use damage::ReportedDamage;
 use reads::Reads;
+use refusals::Refusals;
 use unverified::Unverified;
 
 /// After a long sleep, links are made anew and the metadata is brought up to date within this.
@@ -67,6 +69,10 @@ pub struct Owner {
     checks_are_due: bool,
     /// Requests with a batch of a transaction that a coordinator is asked about.
     unverified: Unverified,
+    /// Batches that were refused with a retriable error and have not been resent.
+    refusals: Refusals,
+    /// When this shard last created a partition for a new or grown topic.
+    pub created_at: Option<Ticks>,
     /// Queries that the journal was too busy for, or the last turn had no time for.
     pending_queries: VecDeque<query::PendingQueries>,
     /// Searches within a batch that go on in the next turn.
@@ -114,6 +120,8 @@ impl Owner {
             long_checks: VecDeque::new(),
             checks_are_due: false,
             unverified: Unverified::default(),
+            refusals: Refusals::default(),
+            created_at: None,
             pending_queries: VecDeque::new(),
             long_searches: VecDeque::new(),
             has_more_to_answer: false,

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use crate::base::limits::PRODUCE_BYTES_PER_TURN_MAX;
-use crate::base::{ShardId, Ticks, is_planted};
+use crate::base::{Now, ShardId, Span, Ticks, is_planted};
 use crate::journal::JournalError;
-use crate::log::{Append, LogError, RecordCheck};
+use crate::log::{AckToken, Append, Appended, FirstSequence, LogError, RecordCheck};
 use crate::runtime::ConnectionId;
 use crate::shard::message::{AckWait, Outbox, ProducePart};
 use crate::shard::timers::Token;
@@ -13,6 +13,11 @@ use crate::shard::turn::Turn;
 
 use super::Owner;
 use super::acks::ReplyId;
+use super::refusals::Batch;
+
+/// For so long after a partition is created, batches may arrive that were in flight behind one that
+/// was refused as unknown.
+const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 
 /// The connection that a request came from, and its shard: their batches are appended in order.
 /// None: that shard's own batches.
@@ -26,7 +31,7 @@ pub struct PendingProduce {
     pub(super) parts: VecDeque<ProducePart>,
     wait: AckWait,
     /// The check of the first batch's records, if one turn was not enough for it.
-    check: Option<Box<RecordCheck>>,
+    pub(super) check: Option<Box<RecordCheck>>,
 }
 
 impl PendingProduce {
@@ -127,57 +132,38 @@ impl Owner {
         None
     }
 
-    /// Returns what is left for later.
+    /// Appends or refuses the batches of a request in order. Returns what is left for later.
     fn append(&mut self, mut pending: PendingProduce, turn: &mut Turn) -> Option<PendingProduce> {
+        let now = turn.now;
         while let Some(part) = pending.parts.pop_front() {
-            let hindrance = self.hindrance(&pending, &part, turn.now.ticks);
-            if let Some(error) = self.refusal(&part, hindrance) {
-                self.acks.add(pending.reply, part.place, Err(error), false);
+            if let Some(error) = self.refusal(&pending, &part, now.ticks) {
+                pending.check = None;
+                self.refuse(pending.reply, &part, error, now.ticks);
                 continue;
             }
-            if self.is_in_doubt(&part) {
+            if self.needs_verification(&part) {
                 pending.parts.push_front(part);
-                self.ask_about(pending, turn);
+                self.request_verification(pending, turn);
                 return None;
             }
-            let waits = pending.wait != AckWait::Nothing;
-            let token = waits.then(|| self.acks.next_token());
-            let (partitions, journal) = (&mut self.partitions, &mut self.journal);
-            let check = &mut pending.check;
-            let appended =
-                partitions.append(journal, part.stream, &part.batch, check, token, turn.now);
+            let token = (pending.wait != AckWait::Nothing).then(|| self.acks.next_token());
+            let appended = self.append_in_order(&part, &mut pending.check, token, now);
             if let Err(LogError::Journal(JournalError::Busy)) = appended {
                 self.journal_is_busy = true;
                 pending.parts.push_front(part);
                 return Some(pending);
             }
             self.budget.note_produced(self.partitions.take_walked());
-            let appended = match appended {
-                Ok(Append::Done(appended)) => Ok(appended),
+            match appended {
+                Ok(Append::Done(appended)) => self.accept(&pending, &part, appended, token, now),
                 Ok(Append::Unfinished) => {
                     pending.parts.push_front(part);
                     return Some(pending);
                 }
-                Err(error @ LogError::OutOfOrderSequence { .. }) => {
-                    Err(self.unless_unsure(error, part.stream))
-                }
-                Err(error) => Err(error),
-            };
+                Err(error) => self.refuse(pending.reply, &part, error, now.ticks),
+            }
             pending.check = None;
-            if let Some(inquiry) = &mut self.clock_inquiry
-                && pending.origin.1.is_some()
-                && let Ok(appended) = appended
-                && !appended.duplicate
-            {
-                inquiry.hear(appended.record_time, turn.now.wall);
-            }
             self.note_full(appended.as_ref().err());
-            let waits = waits && appended.is_ok_and(|appended| !appended.settled);
-            if let (AckWait::Leader(_), Some(token)) = (pending.wait, token.filter(|_| waits)) {
-                self.partitions
-                    .trust_leader(&self.journal, part.stream, token);
-            }
-            self.acks.add(pending.reply, part.place, appended, waits);
             if self.budget.produced == 0 && !pending.parts.is_empty() {
                 self.has_more_to_stage = true;
                 return Some(pending);
@@ -185,6 +171,121 @@ impl Owner {
         }
         self.acks.close(pending.reply, &mut turn.outbox);
         None
+    }
+
+    /// Appends a batch, unless an earlier one of its producer may still be resent.
+    fn append_in_order(
+        &mut self,
+        part: &ProducePart,
+        check: &mut Option<Box<RecordCheck>>,
+        token: Option<AckToken>,
+        now: Now,
+    ) -> Result<Append, LogError> {
+        let mut first = FirstSequence::Zero;
+        loop {
+            let (partitions, journal) = (&mut self.partitions, &mut self.journal);
+            let batch = (&part.batch, first);
+            match partitions.append_from(journal, part.stream, batch, check, token, now) {
+                Err(LogError::EarlierBatchMissing) => {
+                    if let Some(error) = self.error_behind_gap(part, 0, now.ticks) {
+                        return Err(error);
+                    }
+                    first = FirstSequence::Any;
+                }
+                Err(LogError::OutOfOrderSequence { expected, .. }) => {
+                    return Err(self.out_of_order(part, expected, now.ticks));
+                }
+                other => return other,
+            }
+        }
+    }
+
+    /// Adds an appended batch to the reply.
+    fn accept(
+        &mut self,
+        pending: &PendingProduce,
+        part: &ProducePart,
+        appended: Appended,
+        token: Option<AckToken>,
+        now: Now,
+    ) {
+        if pending.origin.1.is_none() {
+            self.void_verifications_if_marker(part);
+        } else if let Some(inquiry) = &mut self.clock_inquiry
+            && !appended.duplicate
+        {
+            inquiry.hear(appended.record_time, now.wall);
+        }
+        if !self.refusals.is_empty() {
+            self.record_answer(part, Ok(()), now.ticks);
+        }
+        let token = token.filter(|_| !appended.settled);
+        if let (AckWait::Leader(_), Some(token)) = (pending.wait, token) {
+            self.partitions
+                .trust_leader(&self.journal, part.stream, token);
+        }
+        (self.acks).add(pending.reply, part.place, Ok(appended), token.is_some());
+    }
+
+    /// Adds the error of a batch that was not appended to the reply.
+    pub(super) fn refuse(
+        &mut self,
+        reply: ReplyId,
+        part: &ProducePart,
+        error: LogError,
+        now: Ticks,
+    ) {
+        self.record_answer(part, Err(error), now);
+        self.acks.add(reply, part.place, Err(error), false);
+    }
+
+    #[cold]
+    fn record_answer(&mut self, part: &ProducePart, result: Result<(), LogError>, now: Ticks) {
+        if let Some(batch) = self.idempotent_batch(part, now) {
+            self.refusals.record(&batch, result, now);
+        }
+    }
+
+    /// The error for a batch whose sequence is not `expected`.
+    #[cold]
+    fn out_of_order(&self, part: &ProducePart, expected: i32, now: Ticks) -> LogError {
+        let found = part.batch.header.base_sequence;
+        let error = LogError::OutOfOrderSequence { expected, found };
+        let retriable = self.error_behind_gap(part, expected, now);
+        retriable.unwrap_or_else(|| self.unless_unsure(error, part.stream))
+    }
+
+    #[cold]
+    fn error_behind_gap(&self, part: &ProducePart, expected: i32, now: Ticks) -> Option<LogError> {
+        let batch = self.idempotent_batch(part, now)?;
+        self.refusals.error_behind_gap(&batch, expected, now)
+    }
+
+    /// The batch as `Refusals` knows it. None if it has no sequence.
+    fn idempotent_batch(&self, part: &ProducePart, now: Ticks) -> Option<Batch> {
+        let header = &part.batch.header;
+        let is_recent = |created| now.since(created) < NEW_PARTITION_SPAN;
+        (header.producer_id >= 0 && header.base_sequence >= 0).then(|| Batch {
+            stream: part.stream,
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            sequence: header.base_sequence,
+            leader_epoch: self.partitions.leader_epoch(part.stream),
+            is_replicated: self.partitions.set_of(part.stream).is_some(),
+            is_new_partition: self.created_at.is_some_and(is_recent),
+        })
+    }
+
+    /// The error for a batch that is refused before it is verified and appended.
+    fn refusal(
+        &self,
+        pending: &PendingProduce,
+        part: &ProducePart,
+        now: Ticks,
+    ) -> Option<LogError> {
+        let out_of_order = || self.out_of_order(part, 0, now);
+        (self.hindrance(pending, part, now))
+            .or_else(|| self.skips_first_batch(part).then(out_of_order))
     }
 
     /// Why a replicated partition takes nothing of a client now. What the broker itself writes is

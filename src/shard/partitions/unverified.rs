@@ -6,16 +6,15 @@
 //! about; later ones belong to what is open there. Of newer clients the coordinator is asked to add
 //! the partitions, all those of a request together, as each answer costs a write.
 //!
-//! If no coordinator answers, the batch is turned away and comes again, and so it is while too few
-//! replicas are in sync. Those that were sent behind it must not be appended before: it would be
-//! out of order for ever.
+//! The coordinator's response and its marker may travel on different links, so a "yes" can arrive
+//! after the transaction has ended here. A marker therefore voids the verification of its
+//! producer's waiting batches, as Kafka's verification guard does, and so does a new leader epoch.
+//! Those batches are verified again.
 
 use std::collections::VecDeque;
 
-use crate::base::limits::TURNED_AWAY_MAX;
-use crate::journal::StreamId;
 use crate::log::LogError;
-use crate::shard::message::{Message, ProducePart, TxnMessage};
+use crate::shard::message::{Message, ProducePart, TxnMessage, Verification};
 use crate::shard::timers::Token;
 use crate::shard::turn::Turn;
 use crate::txn::{Ask, Producer};
@@ -76,9 +75,6 @@ impl Doubt {
 pub struct Unverified {
     asked: VecDeque<(Token, PendingProduce)>,
     behind: VecDeque<PendingProduce>,
-    /// The first batch of each producer and partition that was turned away: its sequence. The
-    /// oldest comes first. Those of newer clients are not here: see `first_sequence`.
-    turned_away: VecDeque<(StreamId, Producer, i32)>,
 }
 
 impl Unverified {
@@ -96,38 +92,6 @@ impl Unverified {
         self.behind.push_back(pending);
     }
 
-    /// The sequence with which the producer, or its transaction, begins here, if that is known.
-    fn first_sequence(&self, part: &ProducePart) -> Option<i32> {
-        match &part.unverified {
-            // Each of its transactions has an epoch of its own.
-            Some(of) if of.joins => Some(0),
-            _ => Some(self.turned_away[self.find(part)?].2),
-        }
-    }
-
-    fn find(&self, part: &ProducePart) -> Option<usize> {
-        let mut all = self.turned_away.iter();
-        all.position(|(stream, own, _)| (*stream, *own) == (part.stream, producer_of(part)))
-    }
-
-    /// Those behind this batch have to wait until it comes again.
-    fn turn_away(&mut self, part: &ProducePart) {
-        if self.first_sequence(part).is_some() {
-            return;
-        }
-        if self.turned_away.len() == TURNED_AWAY_MAX {
-            self.turned_away.pop_front();
-        }
-        let sequence = part.batch.header.base_sequence;
-        (self.turned_away).push_back((part.stream, producer_of(part), sequence));
-    }
-
-    fn let_in(&mut self, part: &ProducePart) {
-        if let Some(place) = self.find(part) {
-            self.turned_away.remove(place);
-        }
-    }
-
     /// All of them, in order.
     pub fn take(&mut self) -> impl Iterator<Item = PendingProduce> {
         let asked = std::mem::take(&mut self.asked);
@@ -137,100 +101,102 @@ impl Unverified {
 }
 
 impl Owner {
-    /// Whether a coordinator is to be asked before the batch is appended.
-    pub(super) fn is_in_doubt(&self, part: &ProducePart) -> bool {
-        let header = &part.batch.header;
-        let (producer, epoch) = (header.producer_id, header.producer_epoch);
-        part.unverified.is_some()
-            && !(self.partitions).is_in_transaction(part.stream, producer, epoch)
-    }
-
-    /// Whether the partition would take the batch, though one before it is still to come.
-    fn may_pass(&self, part: &ProducePart) -> bool {
+    /// Whether the coordinator has to confirm the batch's transaction before it is appended.
+    pub(super) fn needs_verification(&self, part: &ProducePart) -> bool {
+        let Some(of) = &part.unverified else {
+            return false;
+        };
         let Producer { id, epoch } = producer_of(part);
-        match &part.unverified {
-            Some(_) => self.is_in_doubt(part),
-            None if self.unverified.turned_away.is_empty() || id < 0 => false,
-            None => !self.partitions.knows_producer(part.stream, id, epoch),
-        }
+        let leader_epoch = || self.partitions.leader_epoch(part.stream);
+        !self.partitions.is_in_transaction(part.stream, id, epoch)
+            && of.verification != Verification::Confirmed(leader_epoch())
     }
 
-    /// The error of such a batch. Who was shut out is to hear that instead.
-    fn passes_another(&self, part: &ProducePart) -> Option<LogError> {
-        if !self.may_pass(part) {
-            return None;
-        }
+    /// Whether the batch would add its partition to a transaction (KIP-890), and is not the first
+    /// one. Each such transaction has its own producer epoch, so its sequences start at 0. A fenced
+    /// producer gets the fencing error instead.
+    pub(super) fn skips_first_batch(&self, part: &ProducePart) -> bool {
         let Producer { id, epoch } = producer_of(part);
-        let expected = self.unverified.first_sequence(part)?;
-        let found = part.batch.header.base_sequence;
-        let passes = found > expected && !self.partitions.is_fenced(part.stream, id, epoch);
-        let error = LogError::OutOfOrderSequence { expected, found };
-        passes.then(|| self.unless_unsure(error, part.stream))
+        part.unverified.as_ref().is_some_and(|of| of.joins)
+            && part.batch.header.base_sequence > 0
+            && self.needs_verification(part)
+            && !self.partitions.is_fenced(part.stream, id, epoch)
     }
 
-    /// Why a batch is not even looked at. `hindrance`: the partition can take none now.
-    pub(super) fn refusal(
-        &mut self,
-        part: &ProducePart,
-        hindrance: Option<LogError>,
-    ) -> Option<LogError> {
-        let Producer { id, epoch } = producer_of(part);
-        if hindrance.is_some() {
-            if id >= 0 && !self.partitions.knows_producer(part.stream, id, epoch) {
-                self.unverified.turn_away(part);
-            }
-            return hindrance;
-        }
-        let refused = self.passes_another(part);
-        if refused.is_none() && part.unverified.is_none() && self.may_pass(part) {
-            self.unverified.let_in(part);
-        }
-        refused
-    }
-
-    /// Whether the part is asked about together with others of its producer.
+    /// Whether the batch's partition is added in one request with others of this producer.
     fn may_join(&self, part: &ProducePart, producer: Producer) -> bool {
-        let of = part.unverified.as_ref();
-        of.is_some_and(|of| of.joins)
+        part.unverified.as_ref().is_some_and(|of| of.joins)
             && producer_of(part) == producer
-            && self.passes_another(part).is_none()
+            && self.needs_verification(part)
+            && !self.skips_first_batch(part)
     }
 
-    /// Asks about the first batch of a request, which waits meanwhile.
-    pub(super) fn ask_about(&mut self, pending: PendingProduce, turn: &mut Turn) {
+    /// Asks the coordinator about the first batch of a request, which waits meanwhile.
+    pub(super) fn request_verification(&mut self, mut pending: PendingProduce, turn: &mut Turn) {
         let first = pending.parts.front();
         let Some((part, of)) = first.and_then(|part| Some((part, part.unverified.as_ref()?)))
         else {
             return;
         };
-        let (id, producer) = (of.id.clone(), producer_of(part));
-        let ask = match of.joins {
-            true => {
-                let parts = pending.parts.iter();
-                let joining =
-                    parts.filter(|it| self.may_join(it, producer) && self.is_in_doubt(it));
-                let places = joining.filter_map(|it| Some(it.unverified.as_ref()?.place.clone()));
-                let places = places.collect();
-                Ask::Add {
-                    id,
-                    producer,
-                    places,
-                }
+        let (id, producer, joins) = (of.id.clone(), producer_of(part), of.joins);
+        let (place, mut newest) = (of.place.clone(), part.stream);
+        let mut places = Vec::new();
+        for (index, part) in pending.parts.iter_mut().enumerate() {
+            if (index == 0 || joins && self.may_join(part, producer))
+                && let Some(of) = &mut part.unverified
+            {
+                let leader_epoch = self.partitions.leader_epoch(part.stream);
+                of.verification = Verification::Requested(leader_epoch);
+                places.push(of.place.clone());
+                newest = newest.max(part.stream);
             }
-            false => Ask::Verify {
+        }
+        let ask = Box::new(if joins {
+            Ask::Add {
                 id,
                 producer,
-                place: of.place.clone(),
-            },
-        };
+                places,
+            }
+        } else {
+            Ask::Verify {
+                id,
+                producer,
+                place,
+            }
+        });
         let token = turn.next_token();
-        let ask = Box::new(ask);
-        turn.tell(turn.own, Message::Txn(TxnMessage::Verify { token, ask }));
+        turn.tell(
+            turn.own,
+            Message::Txn(TxnMessage::Verify { token, ask, newest }),
+        );
+        // The check belongs to the first batch, which the response may remove.
+        pending.check = None;
         self.unverified.asked.push_back((token, pending));
     }
 
-    /// The coordinator has answered, if `token` is that of such a question. The request goes on,
-    /// and later ones of its connection behind it.
+    /// If the appended batch is a marker: has its producer's waiting batches verified again.
+    pub(super) fn void_verifications_if_marker(&mut self, appended: &ProducePart) {
+        let marker = &appended.batch.header;
+        if !marker.is_control() {
+            return;
+        }
+        let Unverified { asked, behind } = &mut self.unverified;
+        let waiting = (asked.iter_mut().map(|(_, pending)| pending))
+            .chain(behind)
+            .chain(&mut self.pending_produces)
+            .chain(&mut self.long_checks);
+        for part in waiting.flat_map(|pending| &mut pending.parts) {
+            if part.stream == appended.stream
+                && part.batch.header.producer_id == marker.producer_id
+                && let Some(of) = &mut part.unverified
+            {
+                of.verification = Verification::Needed;
+            }
+        }
+    }
+
+    /// Handles the coordinator's response, if `token` is that of a verification. The request goes
+    /// on, and later ones of its connection behind it.
     pub fn verified(&mut self, token: Token, result: Result<(), Doubt>, turn: &mut Turn) {
         let mut asked = self.unverified.asked.iter();
         let Some(place) = asked.position(|(own, _)| *own == token) else {
@@ -239,29 +205,18 @@ impl Owner {
         let Some((_, mut pending)) = self.unverified.asked.remove(place) else {
             return;
         };
-        let producer = pending.parts.front().map(producer_of);
-        let mut is_first = true;
-        let parts = std::mem::take(&mut pending.parts);
-        for mut part in parts {
-            let is_meant = producer.is_some_and(|producer| self.may_join(&part, producer));
-            if !(std::mem::take(&mut is_first) || is_meant) {
-                pending.parts.push_back(part);
-                continue;
-            }
-            match result {
-                Ok(()) => {
-                    self.unverified.let_in(&part);
-                    part.unverified = None;
-                    pending.parts.push_back(part);
-                }
-                Err(doubt) => {
-                    if doubt == Doubt::NoAnswer {
-                        self.unverified.turn_away(&part);
-                    }
+        for mut part in std::mem::take(&mut pending.parts) {
+            if let Some(of) = &mut part.unverified
+                && let Verification::Requested(leader_epoch) = of.verification
+            {
+                if let Err(doubt) = result {
                     let error = doubt.error(part.batch.header.producer_epoch);
-                    (self.acks).add(pending.reply, part.place, Err(error), false);
+                    self.refuse(pending.reply, &part, error, turn.now.ticks);
+                    continue;
                 }
+                of.verification = Verification::Confirmed(leader_epoch);
             }
+            pending.parts.push_back(part);
         }
         let origin = pending.origin;
         let behind = std::mem::take(&mut self.unverified.behind);

@@ -230,6 +230,42 @@ fn an_idempotent_producers_retry_is_answered_with_its_first_offset() {
     assert_eq!(broker.values(socket, "t", 0).len(), 3);
 }
 
+/// The error code of an idempotent producer's batch with this sequence.
+fn send_numbered(broker: &mut Broker, socket: SocketId, sequence: i32) -> i16 {
+    let batch = BatchBuilder::new().producer(9, 0, sequence);
+    let batch = batch.value(1_760_000_000_000, &[sequence as u8]).build();
+    let response = broker.ask(socket, &produce_of("t", 0, -1, batch), 10);
+    response.responses[0].partition_responses[0].error_code
+}
+
+#[test]
+fn a_batch_does_not_overtake_one_that_was_refused_before_the_topic_existed() {
+    let mut broker = Broker::start(2);
+    let socket = broker.connect();
+    let unknown = send_numbered(&mut broker, socket, 0);
+    broker.create_topic("t", 1);
+
+    let codes = [1, 0, 1].map(|sequence| send_numbered(&mut broker, socket, sequence));
+
+    assert_eq!(unknown, ErrorCode::UnknownTopicOrPartition.code());
+    assert_eq!(codes, [ErrorCode::NotLeaderOrFollower.code(), 0, 0]);
+    assert_eq!(broker.values(socket, "t", 0), [[0], [1]]);
+}
+
+/// OUT_OF_ORDER_SEQUENCE_NUMBER for its oldest batch is fatal for librdkafka.
+#[test]
+fn a_producer_continues_its_sequence_in_a_topic_that_was_created_again() {
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", 1);
+    let socket = broker.connect();
+
+    let codes = [57, 58, 57, 58].map(|sequence| send_numbered(&mut broker, socket, sequence));
+
+    let retry = ErrorCode::NotLeaderOrFollower.code();
+    assert_eq!(codes, [retry, retry, 0, 0]);
+    assert_eq!(broker.values(socket, "t", 0), [[57], [58]]);
+}
+
 #[test]
 fn every_shard_hands_out_producer_ids_of_its_own() {
     let mut broker = Broker::start(2);

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::vec;
 
-use bytes::Bytes;
-
 use crate::cluster::Uuid;
 use crate::log::Appended;
 use crate::shard::api::error::ApiError;
@@ -24,10 +22,8 @@ pub struct ProduceCall {
     pub missing: usize,
     /// The part that was not forwarded yet.
     pub unread: Unread,
-    /// Its batches are kept until it is answered: who leads may change.
-    pub keeps: bool,
-    /// Another node has answered for partitions that were led here.
-    pub was_passed: bool,
+    /// The client is librdkafka, in a cluster and outside of a transaction; see `ReplyHold`.
+    pub may_hold_replies: bool,
 }
 
 impl ProduceCall {
@@ -70,6 +66,6 @@ pub struct Part {
     /// The size of its batch, if that was made anew and is not appended yet.
     pub made: usize,
     pub outcome: Option<Result<Appended, ApiError>>,
-    /// For the next leader, see `ProduceCall::keeps`.
-    pub records: Option<Bytes>,
+    /// Its batch has a producer id. Set only if `ProduceCall::may_hold_replies`.
+    pub is_idempotent: bool,
 }

@@ -6,7 +6,7 @@
 
 pub mod call;
 pub mod conversions;
-pub mod passing;
+pub mod forwarded;
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
 use crate::shard::message::{
-    AckWait, Message, Place, ProducePart, RequestContext, Shares, TransactionOf,
+    AckWait, Message, Place, ProducePart, RequestContext, Shares, TransactionOf, Verification,
 };
 use crate::shard::timers::Token;
 use crate::wire::batch::{BatchHeader, CheckedBatch, Codec, check_produced};
@@ -41,9 +41,6 @@ const ZSTD_SINCE: i16 = 7;
 /// From this version on there is a code for what the application may abort (KIP-890), and from the
 /// next one on the broker adds partitions to transactions.
 const ABORTABLE_SINCE: i16 = 11;
-
-/// From this version on a reply can say who leads a partition now (KIP-951).
-const LEADERS_SINCE: i16 = 10;
 
 /// The cost of a partition besides its records, in bytes.
 const PART_BYTES: usize = 256;
@@ -82,8 +79,7 @@ impl Shard {
             topics: Vec::with_capacity(request.topic_data.len()),
             parts: Vec::new(),
             missing: 0,
-            keeps: request.transactional_id.is_none() && self.may_pass_on(&context),
-            was_passed: false,
+            may_hold_replies: request.transactional_id.is_none() && self.is_of_rdkafka(&context),
             unread: Unread {
                 acks: request.acks,
                 wait: match request.acks {
@@ -192,8 +188,8 @@ impl Shard {
     ) {
         let topic = call.topics.len() - 1;
         let (name, id) = &call.topics[topic];
-        let kept = partition.records.as_ref().filter(|_| call.keeps);
-        let kept = kept.filter(|batch| is_repeatable(batch)).cloned();
+        let is_idempotent =
+            call.may_hold_replies && partition.records.as_ref().is_some_and(has_producer_id);
         let checked = self.find_topic(name, *id).and_then(|found| {
             let place = self.check_part(found, partition.index, call.unread.acks)?;
             let transaction = call.unread.transaction.as_ref();
@@ -206,6 +202,7 @@ impl Shard {
                     id: id.clone(),
                     place: (found.name.clone(), partition.index),
                     joins: call.context.to.version > ABORTABLE_SINCE,
+                    verification: Verification::Needed,
                 })
             });
             let part = ProducePart {
@@ -221,7 +218,7 @@ impl Shard {
             index: partition.index,
             made: 0,
             outcome: None,
-            records: kept,
+            is_idempotent,
         };
         match checked {
             Ok((owner, part, conversion)) => {
@@ -278,8 +275,7 @@ impl Shard {
         if call.context.slot.is_none() {
             return self.silent_produce_ended(call);
         }
-        let names_heirs = call.was_passed && call.context.to.version >= LEADERS_SINCE;
-        if names_heirs || call.parts.iter().any(Part::is_led_elsewhere) {
+        if call.parts.iter().any(Part::is_led_elsewhere) {
             return self.answer_elsewhere(call);
         }
         let mut parts = &call.parts[..];
@@ -300,6 +296,7 @@ impl Shard {
     /// Some partitions are led by other nodes: the reply says by which. That is rare, and the
     /// crate's encoder knows how.
     fn answer_elsewhere(&mut self, call: &ProduceCall) {
+        self.hold_replies_after_refusal(call);
         let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
             let own = call.parts.iter().filter(|part| part.topic == topic);
             TopicProduceResponse::default()
@@ -382,8 +379,7 @@ fn check_batch(
     Ok(batch)
 }
 
-/// It can be appended again without being there twice.
-fn is_repeatable(batch: &Bytes) -> bool {
+fn has_producer_id(batch: &Bytes) -> bool {
     BatchHeader::parse(batch).is_ok_and(|header| header.producer_id >= 0)
 }
 

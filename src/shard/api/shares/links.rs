@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::base::{NodeId, Seldom, ShardId};
 use crate::shard::api::calls::Call;
+use crate::shard::api::transactions::relay::with_token;
 use crate::shard::connection::peer_frames::First;
 use crate::shard::machine::Shard;
 use crate::shard::message::{Message, Place, ShareMessage};
@@ -30,6 +31,8 @@ pub struct ShareLinks {
     sent: BTreeMap<(Token, Place), (NodeId, Answer)>,
     /// Those that are answered here, and the token under which the other node knows them.
     asked: BTreeMap<Token, (NodeId, Token)>,
+    /// Shard 0: those of `sent` that are another shard's, and that shard's token.
+    relayed: BTreeMap<Token, (ShardId, Token)>,
     /// Dead letters that are being appended here.
     pub(super) letters: BTreeSet<Token>,
     /// When the log last said that a group's dead letters are given up.
@@ -75,8 +78,19 @@ impl Shard {
         frame: Option<Bytes>,
         refusal: Answer,
     ) {
+        let request = to.zip(frame);
+        if let Some((to, frame)) = request.clone().filter(|(to, _)| self.needs_relay(*to)) {
+            let message = ShareMessage::Relay {
+                token,
+                place,
+                to,
+                frame,
+                refusal: Box::new(refusal),
+            };
+            return self.turn.tell(ShardId::ZERO, Message::Share(message));
+        }
         let now = self.turn.now.ticks;
-        let sent = to.zip(frame).and_then(|(to, frame)| {
+        let sent = request.and_then(|(to, frame)| {
             let nodes = self.nodes.as_mut()?;
             nodes.peers.contact(to)?.link?;
             nodes.peers.send_to(to, vec![frame], now);
@@ -89,6 +103,21 @@ impl Shard {
             }
             None => self.share_answered(token, place, refusal),
         }
+    }
+
+    /// Shard 0: sends the request of another shard to a node that lacks that shard.
+    pub(in crate::shard) fn relay_of_shares(
+        &mut self,
+        (from, asked, place): (ShardId, Token, Place),
+        to: NodeId,
+        frame: &[u8],
+        refusal: Answer,
+    ) {
+        let token = self.turn.next_token();
+        let links = &mut self.requests.share_links;
+        links.relayed.insert(token, (from, asked));
+        let frame = with_token(frame, token);
+        self.send_of_shares(Some(to), (token, place), Some(frame), refusal);
     }
 
     pub(super) fn ask_share_coordinator(
@@ -114,6 +143,14 @@ impl Shard {
     pub(in crate::shard) fn share_answered(&mut self, token: Token, place: Place, answer: Answer) {
         if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
             return self.share_group_answered(token, place, answer);
+        }
+        if let Some((shard, token)) = self.requests.share_links.relayed.remove(&token) {
+            let message = ShareMessage::Answer {
+                token,
+                place,
+                answer: Box::new(answer),
+            };
+            return self.turn.tell(shard, Message::Share(message));
         }
         if let Some((node, asked)) = self.requests.share_links.asked.remove(&token) {
             if let Some(nodes) = &mut self.nodes

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::base::NodeId;
-use crate::cluster::PartitionPlace;
+use crate::base::{NodeId, ShardId};
+use crate::cluster::{PartitionPlace, REPAIR_LEVEL};
+use crate::journal::StreamId;
 use crate::log::{Appended, LogError};
 use crate::shard::connection::peer_frames::First;
 use crate::shard::coordinator::transactions::is_settled;
@@ -16,10 +17,10 @@ use crate::shard::partitions::unverified::Doubt;
 use crate::txn::{Answer, Ask, Mark, Producer, TRANSACTIONS_TOPIC, TxnError};
 use crate::wire::batch::Marker;
 
-use crate::shard::api::produce::passing::Passing;
+use crate::shard::api::produce::forwarded;
 use crate::shard::api::shares::links::ShareLinks;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, ProducePart};
+use crate::shard::message::{Message, PeerReply, Place, ProducePart};
 use crate::shard::timers::Token;
 
 /// The first bytes of the frames: questions, and the answers to them.
@@ -29,24 +30,29 @@ const VERIFY: u8 = First::Verify as u8;
 const VERIFIED: u8 = First::Verified as u8;
 /// As `VERIFY`, and answered the same. Nodes know it from `RENEWING_LEVEL` on.
 const JOIN: u8 = First::Join as u8;
+/// A token, the newest stream that the request is about, and a whole `VERIFY` or `JOIN`. Nodes know
+/// it from `REPAIR_LEVEL` on.
+const VERIFY_AT: u8 = First::VerifyAt as u8;
 
 /// Questions between this shard and those of its number on other nodes.
 #[derive(Debug, Default)]
 pub struct TxnLinks {
     /// Those that other nodes answer.
-    sent: BTreeMap<Token, NodeId>,
+    pub(super) sent: BTreeMap<Token, NodeId>,
+    /// Shard 0: those of `sent` that are another shard's, and that shard's token.
+    pub(super) relayed: BTreeMap<Token, (ShardId, Token)>,
     /// Those that are answered here, and the token under which the other node knows them.
     asked: BTreeMap<Token, (NodeId, Token)>,
 }
 
 /// Another node asks something that concerns no replicas, or answers.
 pub fn is_question(frame: &[u8]) -> bool {
-    TxnLinks::are_meant(frame) || ShareLinks::are_meant(frame) || Passing::are_meant(frame)
+    TxnLinks::are_meant(frame) || ShareLinks::are_meant(frame) || forwarded::is_forwarded(frame)
 }
 
 impl TxnLinks {
     pub fn are_meant(frame: &[u8]) -> bool {
-        matches!(frame.first(), Some(&(MARK..=JOIN)))
+        matches!(frame.first(), Some(&(MARK..=JOIN | VERIFY_AT)))
     }
 }
 
@@ -59,7 +65,7 @@ impl Shard {
         let (topic, index) = (&mark.place.0, mark.place.1);
         let found = u32::try_from(index).ok();
         let Some(found) = found.and_then(|index| known.partition(topic, index)) else {
-            // The topic was deleted.
+            // The topic was deleted: `coordinator_asked` admits only partitions that are known.
             self.transactions.marked(token, true, &mut self.turn);
             return;
         };
@@ -74,27 +80,16 @@ impl Shard {
             return self.write_marker(token, found, marker);
         }
         let frame = encode_mark(token, marker, topic, index);
-        if !self.ask_leader(found, token, frame) {
-            // The coordinator tries again.
-            self.transactions.marked(token, false, &mut self.turn);
-        }
+        self.ask_leader(found, token, frame);
     }
 
-    /// Sends a question to the node that leads a partition, if it is there.
-    fn ask_leader(&mut self, place: PartitionPlace, token: Token, frame: Bytes) -> bool {
+    /// Sends a request to the node that leads a partition. `peer_replied` follows in any case.
+    fn ask_leader(&mut self, place: PartitionPlace, token: Token, frame: Bytes) {
         let known = self.metadata.known();
-        let leader = known.and_then(|known| known.leader_of(place));
-        let (Some((leader, _)), Some(nodes)) = (leader, &mut self.nodes) else {
-            return false;
-        };
-        let contact = nodes.peers.contact(leader);
-        let is_linked = contact.is_some_and(|contact| contact.link.is_some());
-        if is_linked {
-            nodes.txn_links.sent.insert(token, leader);
-            let now = self.turn.now.ticks;
-            nodes.peers.send_to(leader, vec![frame], now);
+        match known.and_then(|known| known.leader_of(place)) {
+            Some((leader, _)) => self.send_request(leader, token, frame),
+            None => self.peer_replied(token, PeerReply::Unreachable),
         }
-        is_linked
     }
 
     fn write_marker(&mut self, token: Token, place: PartitionPlace, marker: Marker) {
@@ -119,9 +114,6 @@ impl Shard {
     ) {
         let first = parts.into_iter().next();
         let outcome = first.map_or(Err(LogError::UnknownPartition), |(_, it)| it);
-        if self.passed_appended(token, outcome) {
-            return;
-        }
         let result = outcome.map(|_| ());
         let turn = &mut self.turn;
         if !self.coordinator.appended(token, result, turn)
@@ -133,20 +125,35 @@ impl Shard {
         }
     }
 
-    /// A partition of this shard has a batch, and asks the coordinator of its transaction.
-    pub(in crate::shard) fn verify(&mut self, token: Token, ask: Ask) {
+    /// Sends the request of a partition of this shard to the coordinator of a batch's transaction.
+    /// `newest` is the newest of the partitions that the request names.
+    pub(in crate::shard) fn verify(&mut self, token: Token, ask: Ask, newest: StreamId) {
         let id = ask.id().map_or("", |id| id);
-        let is_asked = match self.place_of(TRANSACTIONS_TOPIC, id) {
-            Some(home) if self.metadata.is_led_here(home) => {
-                self.ask_coordinator((token, Place(0)), (home.shard, home.partition), ask);
-                true
-            }
-            Some(home) => self.ask_leader(home, token, encode_ask(token, &ask)),
-            None => false,
+        let home = self.place_of(TRANSACTIONS_TOPIC, id);
+        let Some(home) = home.filter(|home| !self.is_superseded(*home, &ask, newest)) else {
+            return (self.owner).verified(token, Err(Doubt::NoAnswer), &mut self.turn);
         };
-        if !is_asked {
-            (self.owner).verified(token, Err(Doubt::NoAnswer), &mut self.turn);
+        if self.metadata.is_led_here(home) {
+            let coordinator = (home.shard, home.partition);
+            return self.ask_coordinator((token, Place(0)), coordinator, ask, Some(newest));
         }
+        let mut frame = encode_ask(token, &ask);
+        let known = self.metadata.known();
+        if known.is_some_and(|known| known.level() >= REPAIR_LEVEL) {
+            frame = encode_verify_at(token, newest, &frame);
+        }
+        self.ask_leader(home, token, frame);
+    }
+
+    /// Whether the partition has a marker of a later coordinator than the one that this shard's
+    /// metadata names. The deposed one may still take the ended transaction for open. `Ask::Add`
+    /// needs no such check, as its markers fence the producer's epoch.
+    fn is_superseded(&self, home: PartitionPlace, ask: &Ask, stream: StreamId) -> bool {
+        let (Ask::Verify { producer, .. }, Some(_)) = (ask, &self.nodes) else {
+            return false;
+        };
+        let last = self.owner.partitions.coordinator_epoch(stream, producer.id);
+        last.is_some_and(|last| last > self.metadata.epoch_of(home))
     }
 
     /// A coordinator has answered a question of `verify`, or of another node.
@@ -188,12 +195,11 @@ impl Shard {
         for node in lost {
             self.txn_link_lost(node);
             self.share_link_lost(node);
-            self.passing_link_lost(node);
         }
         for (node, frame) in frames {
             let is_sound = match &frame {
                 shares if ShareLinks::are_meant(shares) => self.hear_of_shares(node, shares),
-                passed if Passing::are_meant(passed) => self.hear_of_passing(node, passed),
+                batch if forwarded::is_forwarded(batch) => self.refuse_forwarded(node, batch),
                 other => self.hear_of_transactions(node, other),
             };
             if !is_sound && let Some(nodes) = &mut self.nodes {
@@ -202,15 +208,25 @@ impl Shard {
         }
     }
 
-    /// Another node asks, or answers. False: no sound node says that.
+    /// Refuses a batch that an older node has forwarded. Returns false if the frame is malformed.
+    fn refuse_forwarded(&mut self, from: NodeId, frame: &[u8]) -> bool {
+        let (Some(refusal), Some(nodes)) = (forwarded::refusal_of(frame), &mut self.nodes) else {
+            return false;
+        };
+        nodes
+            .peers
+            .send_to(from, vec![refusal], self.turn.now.ticks);
+        true
+    }
+
+    /// Handles a peer's transaction request or response. Returns false if it is malformed.
     fn hear_of_transactions(&mut self, from: NodeId, frame: &[u8]) -> bool {
         let Some((&kind, mut rest)) = frame.split_first() else {
             return false;
         };
         match kind {
             MARK => return self.marker_asked(from, rest).is_some(),
-            VERIFY => return self.verification_asked(from, decode_verify(rest)).is_some(),
-            JOIN => return self.verification_asked(from, decode_join(rest)).is_some(),
+            VERIFY | JOIN | VERIFY_AT => return self.verification_asked(from, frame).is_some(),
             _ => {}
         }
         let (Ok(token), Ok(answer)) = (rest.try_get_u64(), rest.try_get_u8()) else {
@@ -220,19 +236,14 @@ impl Shard {
         let links = self.nodes.as_mut().map(|nodes| &mut nodes.txn_links);
         // Who asked may have given up.
         if links.is_some_and(|own| own.sent.remove(&token) == Some(from)) {
-            self.node_answered(token, kind, answer);
+            let is_done = answer == 1;
+            let reply = match kind {
+                MARKED => PeerReply::Marked { is_done },
+                _ => PeerReply::Verified(answer),
+            };
+            self.peer_replied(token, reply);
         }
         true
-    }
-
-    fn node_answered(&mut self, token: Token, kind: u8, answer: u8) {
-        let turn = &mut self.turn;
-        match kind {
-            MARKED => {
-                self.transactions.marked(token, answer == 1, turn);
-            }
-            _ => self.owner.verified(token, Doubt::decode(answer), turn),
-        }
     }
 
     /// The token under which the question of another node is answered.
@@ -259,12 +270,12 @@ impl Shard {
         Some(())
     }
 
-    fn verification_asked(&mut self, from: NodeId, asked: Option<(Token, Ask)>) -> Option<()> {
-        let (asked, ask) = asked?;
+    fn verification_asked(&mut self, from: NodeId, frame: &[u8]) -> Option<()> {
+        let (asked, ask, newest) = decode_request(frame)?;
         let token = self.note_asked(from, asked);
         let id = ask.id().map_or("", |id| id);
         match self.home_of(TRANSACTIONS_TOPIC, id) {
-            Ok(coordinator) => self.ask_coordinator((token, Place(0)), coordinator, ask),
+            Ok(coordinator) => self.ask_coordinator((token, Place(0)), coordinator, ask, newest),
             Err(_) => {
                 self.answer_node(token, VERIFIED, Doubt::encode(Err(Doubt::NoAnswer)));
             }
@@ -280,9 +291,7 @@ impl Shard {
         let sent = nodes.txn_links.sent.extract_if(.., |_, node| *node == to);
         let lost: Vec<Token> = sent.map(|(token, _)| token).collect();
         for token in lost {
-            if !self.transactions.marked(token, false, &mut self.turn) {
-                (self.owner).verified(token, Err(Doubt::NoAnswer), &mut self.turn);
-            }
+            self.peer_replied(token, PeerReply::Unreachable);
         }
     }
 }
@@ -342,6 +351,32 @@ fn encode_ask(token: Token, ask: &Ask) -> Bytes {
         _ => unreachable!("{ask:?} is no question of a partition"),
     }
     frame.into()
+}
+
+fn encode_verify_at(token: Token, newest: StreamId, request: &[u8]) -> Bytes {
+    let mut frame = vec![VERIFY_AT];
+    frame.put_u64(token.0);
+    frame.put_u64(newest.0);
+    frame.put_slice(request);
+    frame.into()
+}
+
+/// Decodes a `VERIFY` or `JOIN`, alone or within a `VERIFY_AT`.
+fn decode_request(mut frame: &[u8]) -> Option<(Token, Ask, Option<StreamId>)> {
+    let mut kind = frame.try_get_u8().ok()?;
+    let mut outer = None;
+    if kind == VERIFY_AT {
+        let token = Token(frame.try_get_u64().ok()?);
+        outer = Some((token, StreamId(frame.try_get_u64().ok()?)));
+        kind = frame.try_get_u8().ok()?;
+    }
+    let (inner, ask) = match kind {
+        VERIFY => decode_verify(frame)?,
+        JOIN => decode_join(frame)?,
+        _ => return None,
+    };
+    let (token, newest) = outer.unzip();
+    Some((token.unwrap_or(inner), ask, newest))
 }
 
 fn put_asked(frame: &mut Vec<u8>, kind: u8, token: Token, producer: Producer) {
@@ -435,9 +470,14 @@ mod tests {
         );
         assert_eq!(decode_verify(&verify[1..]), Some((Token(6), ask)));
         assert!(TxnLinks::are_meant(&join));
-        assert_eq!(decode_join(&join[1..]), Some((Token(7), join_ask)));
+        let join_at = encode_verify_at(Token(8), StreamId(40), &join);
+        assert!(TxnLinks::are_meant(&join_at));
+        let expected = (Token(8), join_ask.clone(), Some(StreamId(40)));
+        assert_eq!(decode_request(&join_at), Some(expected));
+        assert_eq!(decode_request(&join), Some((Token(7), join_ask, None)));
         for length in 1..28 {
             assert_eq!(decode_mark(&mark[1..length]), None, "{length}");
+            assert_eq!(decode_request(&join_at[..length]), None, "{length}");
             assert_eq!(decode_verify(&verify[1..length]), None, "{length}");
             assert_eq!(decode_join(&join[1..length.min(24)]), None, "{length}");
         }

@@ -5,6 +5,7 @@
 
 pub mod links;
 pub mod markers;
+pub mod relay;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use regex::Regex;
 use crate::base::ShardId;
 use crate::cluster::Uuid;
 use crate::groups::{GroupError, OFFSETS_TOPIC};
+use crate::journal::StreamId;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
@@ -259,7 +261,7 @@ impl Shard {
             .calls
             .open(token, Call::Transaction(Box::new(call)));
         for (place, coordinator, ask) in questions {
-            self.ask_coordinator((token, place), coordinator, ask);
+            self.ask_coordinator((token, place), coordinator, ask, None);
         }
     }
 
@@ -269,14 +271,54 @@ impl Shard {
         (token, place): (Token, Place),
         (shard, partition): (ShardId, u32),
         ask: Ask,
+        newest: Option<StreamId>,
     ) {
         let message = TxnMessage::Ask {
             token,
             place,
             partition,
             ask: Box::new(ask),
+            newest,
         };
         self.turn.tell(shard, Message::Txn(message));
+    }
+
+    /// Hands a request to this shard's coordinator. A partition that this shard's metadata does not
+    /// have yet is not admitted to a transaction, because `mark` takes an unknown partition for
+    /// deleted and writes no marker. The error is retriable.
+    pub(in crate::shard) fn coordinator_asked(
+        &mut self,
+        (from, token, place): (ShardId, Token, Place),
+        partition: u32,
+        ask: Ask,
+        newest: Option<StreamId>,
+    ) {
+        if self.knows_partitions(&ask, newest) {
+            let asked = (from, token, place);
+            return (self.transactions).asked(asked, partition, ask, &mut self.turn);
+        }
+        let message = TxnMessage::Answer {
+            token,
+            place,
+            answer: Box::new(ask.refused(TxnError::Concurrent)),
+        };
+        self.turn.tell(from, Message::Txn(message));
+    }
+
+    /// `newest` tells a topic that was created again from the deleted one of the same name.
+    fn knows_partitions(&self, ask: &Ask, newest: Option<StreamId>) -> bool {
+        let Some(known) = self.metadata.known() else {
+            return true;
+        };
+        if newest.is_some_and(|stream| stream >= known.next_stream()) {
+            return false;
+        }
+        let Ask::Add { places, .. } = ask else {
+            return true;
+        };
+        places.iter().all(|(topic, index)| {
+            u32::try_from(*index).is_ok_and(|index| known.partition(topic, index).is_some())
+        })
     }
 
     /// A coordinator has replied.

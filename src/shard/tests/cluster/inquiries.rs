@@ -1,6 +1,6 @@
 //! What librdkafka hears when it asks who leads a partition after its leader was killed.
 
-use super::passing::introduce;
+use super::handover::introduce;
 use super::{Cluster, End, NODES, Reply};
 use crate::base::{NodeId, Span};
 use crate::shard::tests::name;

@@ -292,7 +292,8 @@ fn a_leader_that_slept_does_not_judge_producers_by_what_it_knew_of_them() {
             ErrorCode::None
         );
 
-        code_of(&cluster.ask(old, &numbered(2), 9))
+        // A gap is final only when the batch comes again.
+        cluster.pipeline(old, [2, 2].map(numbered))[1]
     });
 }
 

@@ -43,7 +43,8 @@ fn a_leader_that_hears_nobody_does_not_tell_clients_that_they_are_ahead() {
         // Past the 200 ms in which it sends all producers away.
         cluster.pass((woken + Span::millis(300)).since(cluster.net.now()));
 
-        let produced = code_of(&cluster.ask(old, &numbered(2), 9));
+        // A gap is final only when the batch comes again.
+        let [_, produced] = cluster.pipeline(old, [2, 2].map(numbered));
         let fetched = cluster.ask(old, &fetch_of(&[(TOPIC, 0, 2)], 100, 1), 11);
 
         let fetched = ErrorCode::from_i16(fetched.responses[0].partitions[0].error_code);

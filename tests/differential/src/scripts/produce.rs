@@ -1,6 +1,8 @@
 //! Produce and InitProducerId.
 
-use kafka_protocol::messages::{InitProducerIdRequest, ProducerId, TransactionalId};
+use kafka_protocol::messages::{
+    InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
+};
 use thalweg::wire::ApiKey;
 use thalweg::wire::batch::{Codec, NewRecord};
 
@@ -271,6 +273,12 @@ fn compacted(run: &mut Run, version: i16) -> Outcome {
     Ok(())
 }
 
+/// Sends a batch behind a gap in the sequence for the first time. Unlike Kafka we may answer that
+/// with a retriable error, as an earlier batch may have been refused. The retry is compared.
+fn send_ahead(run: &Run, request: &ProduceRequest, version: i16) -> Outcome {
+    run.quietly(request, version).map(drop)
+}
+
 fn sequences(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
     let (id, epoch) = producer(run)?;
@@ -280,12 +288,16 @@ fn sequences(run: &mut Run, version: i16) -> Outcome {
     };
     let sequences = [0, 2, 2, 0, 4, 6, 8, 10, 12, 10, 0, 20, 13, 14, -1];
     for (at, sequence) in sequences.into_iter().enumerate() {
+        if sequence == 20 {
+            send_ahead(run, &sent(run, 0, sequence), version)?;
+        }
         run.ask(
             &format!("{at}, sequence {sequence}"),
             &sent(run, 0, sequence),
             version,
         )?;
     }
+    send_ahead(run, &sent(run, 1, 5), version)?;
     run.ask("a first one that is not 0", &sent(run, 1, 5), version)?;
     run.ask("and its successor", &sent(run, 1, 7), version)?;
     // The same sequence with another count is no duplicate.
@@ -316,6 +328,9 @@ fn epochs(run: &mut Run, version: i16) -> Outcome {
         (-1, 0),
     ] {
         let label = format!("epoch {epoch}, sequence {sequence}");
+        if (epoch, sequence) == (4, 2) {
+            send_ahead(run, &sent(run, id, epoch, sequence), version)?;
+        }
         let _ = run.ask(&label, &sent(run, id, epoch, sequence), version);
     }
     run.ask(

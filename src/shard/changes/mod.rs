@@ -3,6 +3,14 @@
 //! A topic may have very many partitions: to make 70,000 at once kept a core from everybody else
 //! for 25 to 50 ms. So they are made, configured and deleted in slices, one per turn, and later
 //! changes wait.
+//!
+//! Knows: what each kind of change means for partitions, configs and coordinators.
+//! Must not know: requests, or how changes are decided.
+//! May use: `config`, `clients`, `metadata`, `message`, `machine`.
+//!
+//! Begin at `Shard::apply_changes`. A new effect of a change needs its counterpart in `snapshot`.
+
+mod snapshot;
 
 use std::sync::Arc;
 
@@ -16,16 +24,15 @@ use crate::groups::OFFSETS_TOPIC;
 use crate::log::{LogError, SetNumber};
 use crate::shard::clients::quotas::QuotaConfig;
 use crate::shard::config::groups::OwnConfig;
+use crate::shard::machine::Shard;
+use crate::shard::message::Message;
 use crate::shard::metadata::topic_configs::TopicConfigs;
 use crate::shares::SHARES_TOPIC;
 use crate::txn::TRANSACTIONS_TOPIC;
 
-use super::machine::Shard;
-use super::message::Message;
-
 impl Shard {
     /// Shard 0 has sent changes: applies and acknowledges them.
-    pub(super) fn changes_received(&mut self, changes: Vec<Change>) {
+    pub(in crate::shard) fn changes_received(&mut self, changes: Vec<Change>) {
         let at_once = self.metadata.changes.is_empty();
         self.metadata.changes.queue.extend(changes);
         if at_once {
@@ -34,12 +41,12 @@ impl Shard {
     }
 
     /// Applies one slice.
-    pub(super) fn continue_changes(&mut self) {
+    pub(in crate::shard) fn continue_changes(&mut self) {
         self.apply_changes(PARTITIONS_CHANGED_PER_TURN_MAX);
     }
 
     /// Applies changes that concern up to so many partitions.
-    pub(super) fn apply_changes(&mut self, mut partitions: usize) {
+    pub(in crate::shard) fn apply_changes(&mut self, mut partitions: usize) {
         if self.metadata.changes.is_empty() {
             return;
         }
@@ -141,6 +148,7 @@ impl Shard {
             match what {
                 TopicChange::Created | TopicChange::Grown { .. } | TopicChange::Replicated => {
                     owner.partitions.create(stream, epoch, config.clone());
+                    owner.created_at = Some(self.turn.now.ticks);
                     if let Some(set) = place.set {
                         owner.partitions.enter_set(stream, SetNumber(set.0));
                     }
@@ -218,7 +226,7 @@ impl Shard {
 
 impl Shard {
     /// The metadata was received: applies its broker configuration before partitions are opened.
-    pub(super) fn load_broker_configs(&mut self) {
+    pub(in crate::shard) fn load_broker_configs(&mut self) {
         self.metadata.topic_configs = TopicConfigs::new(self.metadata.in_force(&self.config));
         self.apply_broker_limits();
         let known = self.metadata.known().into_iter();
@@ -253,20 +261,20 @@ impl Shard {
     ///
     /// Visits every topic, and the partitions of those that change, as Kafka does. 100,000
     /// partitions take a few milliseconds per change.
-    pub(super) fn broker_configs_changed(&mut self) {
+    pub(in crate::shard) fn broker_configs_changed(&mut self) {
         let after = TopicConfigs::new(self.metadata.in_force(&self.config));
         let before = std::mem::replace(&mut self.metadata.topic_configs, after);
         self.apply_broker_limits();
         let Some(metadata) = &self.metadata.known else {
             return;
         };
-        let epoch = metadata.leader_epoch();
         for topic in metadata.topics() {
             let config = self.metadata.topic_configs.of(topic);
             if config == before.of(topic) {
                 continue;
             }
             for place in topic.partitions().filter(|place| place.shard == self.id) {
+                let epoch = self.metadata.epoch_of(place);
                 let partitions = &mut self.owner.partitions;
                 partitions.configure(place.stream, epoch, config.clone());
             }
@@ -274,7 +282,7 @@ impl Shard {
     }
 
     /// Applies the limits that are the broker's, not a topic's.
-    pub(super) fn apply_broker_limits(&mut self) {
+    pub(in crate::shard) fn apply_broker_limits(&mut self) {
         let broker = self.metadata.in_force(&self.config);
         let quotas = QuotaConfig::new(broker, &self.clients.listeners.addresses);
         let expiration = broker.number("producer.id.expiration.ms");

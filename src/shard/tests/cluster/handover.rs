@@ -1,0 +1,121 @@
+//! What librdkafka's idempotent producer is told by a node that hands its partitions over.
+
+use std::collections::VecDeque;
+
+use super::{Asked, Cluster, End, NODES, Reply};
+use crate::base::{NodeId, Span};
+use crate::shard::tests::{produce_of, text};
+use crate::wire::ErrorCode;
+use crate::wire::batch::BatchBuilder;
+use crate::wire::messages::produce_response::PartitionProduceResponse;
+use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
+
+pub(super) fn introduce(cluster: &mut Cluster, end: End) {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(text("librdkafka"))
+        .with_client_software_version(text("2.12.0"));
+    let asked = cluster.ask_on(end, &request, 3);
+    cluster.until("it is known", |cluster| {
+        matches!(cluster.reply::<ApiVersionsRequest>(asked), Reply::Came(_))
+    });
+}
+
+fn send(cluster: &mut Cluster, end: End, number: i32) -> Asked {
+    let batch = BatchBuilder::new().producer(9, 0, number);
+    let batch = batch.value(1_760_000_000_000, number.to_string().as_bytes());
+    let request = produce_of("t", 0, -1, batch.build());
+    cluster.ask_on(end, &request, 10)
+}
+
+/// None: the connection has ended.
+fn answer_to(cluster: &mut Cluster, asked: Asked) -> Option<PartitionProduceResponse> {
+    loop {
+        match cluster.reply::<ProduceRequest>(asked) {
+            Reply::Pending => cluster.pass(Span::millis(1)),
+            Reply::Lost => return None,
+            Reply::Came(mut response) => {
+                return response.responses[0].partition_responses.pop();
+            }
+        }
+    }
+}
+
+/// A cluster with a topic, who leads it, and a client's connection to that node.
+fn start(seed: u64) -> (Cluster, usize, End) {
+    let mut cluster = Cluster::formed(seed);
+    cluster.create_topic(0, "t", 1);
+    let leader = cluster.leader(0, "t", 0).expect("it is led");
+    let socket = cluster.net.world(leader).connect().expect("it is up");
+    introduce(&mut cluster, (leader, socket));
+    (cluster, leader, (leader, socket))
+}
+
+fn numbers_on_disk(cluster: &mut Cluster, node: usize) -> Vec<i32> {
+    let stream = cluster.place("t", 0).stream;
+    let values = cluster.values_on_disk(node, stream).into_iter();
+    let number = |value| String::from_utf8(value).expect("a text").parse();
+    values
+        .map(|value| number(value).expect("a number"))
+        .collect()
+}
+
+#[test]
+fn a_busy_producer_is_told_the_next_leader_and_goes_on_there_without_a_gap_or_a_duplicate() {
+    for seed in 0..5 {
+        let (mut cluster, leader, end) = start(seed);
+        let (mut in_flight, mut acked) = (VecDeque::new(), 0);
+
+        cluster.stop(leader);
+        let refusal = loop {
+            while in_flight.len() < 5 {
+                in_flight.push_back(send(&mut cluster, end, acked + in_flight.len() as i32));
+            }
+            let oldest = in_flight.pop_front().expect("five are in flight");
+            let answer = answer_to(&mut cluster, oldest).expect("the node serves on");
+            if answer.error_code != ErrorCode::None.code() {
+                break answer;
+            }
+            acked += 1;
+        };
+
+        let not_leader = ErrorCode::NotLeaderOrFollower.code();
+        assert_eq!(refusal.error_code, not_leader, "seed {seed}");
+        for later in in_flight {
+            // The replies leave together, or librdkafka would stall.
+            let Reply::Came(response) = cluster.reply::<ProduceRequest>(later) else {
+                panic!("seed {seed}: a request is in flight after the refusal");
+            };
+            let code = response.responses[0].partition_responses[0].error_code;
+            assert_eq!(code, not_leader, "seed {seed}");
+        }
+        let next = NodeId::named_by(refusal.current_leader.leader_id.0).expect("it is named");
+        let next = usize::from(next.0);
+        let end = (next, cluster.net.world(next).connect().expect("it is up"));
+        for number in acked..acked + 5 {
+            let asked = send(&mut cluster, end, number);
+            let answer = answer_to(&mut cluster, asked).expect("it is connected");
+            assert_eq!(answer.error_code, 0, "seed {seed}");
+        }
+        let numbers = numbers_on_disk(&mut cluster, next);
+        assert_eq!(numbers, Vec::from_iter(0..acked + 5), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_follower_forwards_nothing_and_keeps_the_connection() {
+    let (mut cluster, leader, _) = start(3);
+    let other = (leader + 1) % NODES;
+    let end = (other, cluster.net.world(other).connect().expect("it is up"));
+    introduce(&mut cluster, end);
+    cluster.pass(Span::seconds(10));
+
+    let asked = send(&mut cluster, end, 0);
+    let answer = answer_to(&mut cluster, asked).expect("it is answered");
+    cluster.pass(Span::millis(200));
+
+    assert_eq!(answer.error_code, ErrorCode::NotLeaderOrFollower.code());
+    let told = answer.current_leader.leader_id;
+    assert_eq!(told, NodeId(leader as u16).broker_id());
+    assert!(!cluster.closed.contains(&end));
+    assert!(numbers_on_disk(&mut cluster, leader).is_empty());
+}

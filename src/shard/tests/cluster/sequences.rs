@@ -1,0 +1,101 @@
+//! The batches that an idempotent producer has in flight behind one that is refused.
+
+use super::planted::{code_of, numbered};
+use super::scripted::{TOPIC, with_topic};
+use super::{Cluster, NODES, Reply};
+use crate::base::{ByteCount, ShardId, Span};
+use crate::runtime::sim::DiskFaults;
+use crate::shard::tests::{creation, produce_of};
+use crate::wire::ErrorCode;
+use crate::wire::batch::BatchBuilder;
+use crate::wire::messages::ProduceRequest;
+
+const FINE: ErrorCode = ErrorCode::None;
+const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+impl Cluster {
+    /// Sends all requests on one connection before it reads a response. Returns the error codes.
+    pub fn pipeline<const N: usize>(
+        &mut self,
+        node: usize,
+        requests: [ProduceRequest; N],
+    ) -> [ErrorCode; N] {
+        let end = (node, self.net.world(node).connect().expect("it listens"));
+        let asked = requests.map(|request| self.ask_on(end, &request, 9));
+        asked.map(|asked| {
+            let mut code = None;
+            self.until("the node answers", |cluster| {
+                if let Reply::Came(response) = cluster.reply::<ProduceRequest>(asked) {
+                    code = Some(code_of(&response));
+                }
+                code.is_some()
+            });
+            code.expect("it has answered")
+        })
+    }
+}
+
+#[test]
+fn a_batch_at_the_leader_does_not_overtake_one_that_another_node_refused() {
+    // First the partition has no state of the producer, then it has.
+    let (mut cluster, leader) = with_topic(4_601);
+    for first in [0, 3] {
+        let refused = cluster.pipeline((leader + 1) % NODES, [numbered(first)]);
+        let behind = cluster.pipeline(leader, [first + 1, first + 2].map(numbered));
+        let resent = cluster.pipeline(leader, [first, first + 1, first + 2].map(numbered));
+
+        assert_eq!((refused, behind), ([NOT_LEADER], [NOT_LEADER; 2]));
+        assert_eq!(resent, [FINE; 3]);
+    }
+
+    cluster.check_everywhere(&["0", "1", "2", "3", "4", "5"]);
+}
+
+#[test]
+fn a_gap_that_the_producer_does_not_fill_is_out_of_order() {
+    let (mut cluster, leader) = with_topic(4_602);
+    // A leader gives final errors only once other nodes have answered it.
+    cluster.pass(Span::millis(400));
+
+    let codes = cluster.pipeline(leader, [0, 2, 2, 1].map(numbered));
+
+    let out_of_order = ErrorCode::OutOfOrderSequenceNumber;
+    assert_eq!(codes, [FINE, NOT_LEADER, out_of_order, FINE]);
+}
+
+#[test]
+fn a_batch_behind_one_that_the_full_disk_refused_gets_the_same_error() {
+    let mut cluster = Cluster::down(4_603, 1);
+    cluster.boot_as(0, false);
+    cluster.pass(Span::seconds(1));
+    assert_eq!(
+        cluster.ask(0, &creation(TOPIC, 1, &[]), 7).topics[0].error_code,
+        0
+    );
+    let capacity = ByteCount(cluster.net.world(0).disk(ShardId::ZERO).used().0);
+    cluster.set_faults(
+        0,
+        0,
+        DiskFaults {
+            capacity,
+            ..DiskFaults::NONE
+        },
+    );
+    let large = |sequence| {
+        let batch = BatchBuilder::new().producer(9, 0, sequence);
+        let batch = batch.value(1_760_000_000_000, &vec![0; 900_000]).build();
+        produce_of(TOPIC, 0, -1, batch)
+    };
+    let full = ErrorCode::KafkaStorageError;
+    let refused = (0..100).find(|it| cluster.pipeline(0, [large(*it)]) == [full]);
+    let refused = refused.expect("the disk becomes full");
+
+    let behind = cluster.pipeline(0, [numbered(refused + 1)]);
+    cluster.mend_disks(0);
+    cluster.until("there is room", |it| {
+        it.pipeline(0, [large(refused)]) == [FINE]
+    });
+
+    assert_eq!(behind, [full]);
+    assert_eq!(cluster.pipeline(0, [numbered(refused + 1)]), [FINE]);
+}

@@ -1,0 +1,168 @@
+//! Changes of the metadata that must reach a running node's partitions and coordinators: one by
+//! one, or all at once in a snapshot.
+
+use super::scripted::TOPIC;
+use super::{Cluster, NODES};
+use crate::base::{ShardId, Span};
+use crate::groups::{OFFSETS_TOPIC, partition_of};
+use crate::runtime::sim::{DiskFaults, logged};
+use crate::shard::tests::configs::{BROKER, DELETE, SET, edit_of};
+use crate::shard::tests::consumer_groups::joining;
+use crate::shard::tests::{fetch_of, name, text};
+use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
+use crate::wire::messages::*;
+
+/// `ResourceKind::Group` on the wire.
+const GROUP: i8 = 32;
+const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+
+fn alter(cluster: &mut Cluster, node: usize, request: &IncrementalAlterConfigsRequest) {
+    let responses = cluster.ask(node, request, 1).responses;
+    assert!(
+        responses.iter().all(|it| it.error_code == 0),
+        "{:?}",
+        responses[0]
+    );
+}
+
+/// Makes more changes than the quorum's leader keeps for a node that lags.
+fn outrun_the_log(cluster: &mut Cluster, node: usize) {
+    for round in 0..11 {
+        let value = (6_000 + round).to_string();
+        let edits = [(HEARTBEAT, SET, Some(&*value))];
+        let one = |number| edit_of(GROUP, &format!("filler-{number}"), &edits).resources;
+        let resources = (0..1_000).flat_map(one).collect();
+        let request = IncrementalAlterConfigsRequest::default().with_resources(resources);
+        alter(cluster, node, &request);
+    }
+}
+
+/// Joins a new group with a subscription to one topic.
+fn join(cluster: &mut Cluster, group: &str, topic: &str) -> ConsumerGroupHeartbeatResponse {
+    let request = joining("a")
+        .with_group_id(GroupId(text(group)))
+        .with_subscribed_topic_names(Some(vec![name(topic)]));
+    cluster.insist((0, group), &request, 1, |it| it.error_code)
+}
+
+#[test]
+fn a_snapshot_tells_coordinators_of_topics_and_configs() {
+    let mut cluster = Cluster::formed(4_621);
+    let other = cluster.quorum_leader();
+    let lagging = (other + 1) % NODES;
+    for topic in ["grown", "deleted"] {
+        cluster.create_topic(other, topic, 1);
+    }
+    let usual = join(&mut cluster, "any", "grown").heartbeat_interval_ms;
+    cluster.until_whole();
+    let groups = (0..100).map(|number| format!("g-{number}"));
+    let is_there =
+        |it: &String| cluster.leader(0, OFFSETS_TOPIC, partition_of(it, 50)) == Some(lagging);
+    let groups: Vec<String> = groups.filter(is_there).collect();
+    let edit = |operation, value| edit_of(GROUP, &groups[0], &[(HEARTBEAT, operation, value)]);
+    alter(&mut cluster, other, &edit(SET, Some("7000")));
+    cluster.until_whole();
+
+    cluster.cut_off(lagging);
+    cluster.until("the node is fenced", |it| {
+        it.leader(other, OFFSETS_TOPIC, partition_of(&groups[0], 50)) != Some(lagging)
+    });
+    cluster.create_topic(other, "new", 2);
+    let more = CreatePartitionsTopic::default()
+        .with_name(name("grown"))
+        .with_count(3)
+        .with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![more]);
+    let grown = cluster.ask(other, &request.with_timeout_ms(10_000), 3);
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name("deleted")]);
+    let deleted = cluster.ask(other, &request.with_timeout_ms(10_000), 5);
+    assert_eq!(
+        (grown.results[0].error_code, deleted.responses[0].error_code),
+        (0, 0)
+    );
+    alter(&mut cluster, other, &edit(DELETE, None));
+    outrun_the_log(&mut cluster, other);
+    cluster.net.heal();
+    cluster.until("the node coordinates again", |it| {
+        it.leader(lagging, "new", 0).is_some()
+            && it.leader(lagging, OFFSETS_TOPIC, partition_of(&groups[0], 50)) == Some(lagging)
+    });
+    cluster.until_whole();
+
+    for (group, (topic, count)) in groups
+        .iter()
+        .zip([("new", 2), ("grown", 3), ("deleted", 0)])
+    {
+        let response = join(&mut cluster, group, topic);
+        let topics = response
+            .assignment
+            .iter()
+            .flat_map(|it| &it.topic_partitions);
+        let assigned: usize = topics.map(|it| it.partitions.len()).sum();
+        assert_eq!(
+            (assigned, response.heartbeat_interval_ms),
+            (count, usual),
+            "{topic}"
+        );
+    }
+}
+
+#[test]
+fn a_changed_default_leaves_the_leader_epochs_of_replicated_partitions_alone() {
+    let mut cluster = Cluster::formed(4_622);
+    cluster.create_topic(0, TOPIC, 6);
+    // Each start of the first node raises the epoch of unreplicated partitions.
+    cluster.stop(0);
+    cluster.until("it has stopped", |it| !it.is_up(0));
+    cluster.boot(0);
+    cluster.until_whole();
+
+    let edits = [("log.retention.ms", SET, Some("2592000000"))];
+    alter(&mut cluster, 0, &edit_of(BROKER, "", &edits));
+    cluster.pass(Span::seconds(3));
+
+    for partition in 0..6 {
+        let set = cluster.set_of(TOPIC, partition);
+        let mut request = fetch_of(&[(TOPIC, partition as i32, 0)], 0, 0);
+        request.topics[0].partitions[0].current_leader_epoch = set.epoch.0;
+        let leader = usize::from(set.leader.expect("it is led").0);
+        let response = cluster.ask(leader, &request, 11);
+        assert_eq!(
+            response.responses[0].partitions[0].error_code, 0,
+            "{partition}"
+        );
+    }
+}
+
+/// Its disk is slow, so it still hears of changes while its journal is being sealed.
+#[test]
+fn a_node_that_stops_does_not_report_a_full_disk() {
+    let mut cluster = Cluster::formed(4_623);
+    let other = cluster.quorum_leader();
+    let stopping = (other + 1) % NODES;
+    let slow = DiskFaults {
+        latency_max: Span::millis(400),
+        ..DiskFaults::NONE
+    };
+
+    let lines = logged(|| {
+        cluster.set_faults(stopping, 0, slow);
+        cluster.stop(stopping);
+        let mut value = 6_000;
+        cluster.until("it has stopped", |cluster| {
+            let machine = cluster.net.world(stopping).machine(ShardId::ZERO);
+            if machine.is_some_and(|it| it.life.stopping.is_some()) {
+                value += 1;
+                let text = value.to_string();
+                alter(
+                    cluster,
+                    other,
+                    &edit_of(GROUP, "g", &[(HEARTBEAT, SET, Some(&text))]),
+                );
+            }
+            !cluster.is_up(stopping)
+        });
+    });
+
+    assert_eq!(lines.iter().find(|line| line.contains("no room")), None);
+}
