@@ -2,7 +2,8 @@
 //! the compiler, right behind the later one.
 //!
 //! In this order: the journal's files and writes, its cache and index, damaged data; frames and
-//! requests, turns, fetches, connections; topics and producers; consumer groups; the process.
+//! requests, turns, fetches, connections; links between nodes; topics and producers; consumer
+//! groups; the process.
 
 use super::time::Span;
 use super::unit::ByteCount;
@@ -378,6 +379,37 @@ pub const LOCAL_CONGESTION_CONTROL: &[u8] = b"reno";
 /// long as Prometheus waits by default.
 pub const CONSOLE_CONNECTIONS_MAX: usize = 64;
 pub const CONSOLE_WAIT: Span = Span::seconds(10);
+
+// ---------------------------------------------------------------------------- links between nodes
+
+/// The largest frame that a peer may send before it has proven the secret.
+pub const GREETING_BYTES_MAX: ByteCount = ByteCount(512);
+// Such a peer never gets more than the smallest receive buffer.
+const _: () = assert!(GREETING_BYTES_MAX.0 < FRAME_ROOM_CLASSES[0].0);
+
+/// The largest frame on a link. Larger ones travel in fragments, which the receiver copies
+/// together. Tests have a small limit, so that their batches and snapshots exceed it.
+pub const LINK_FRAME_BYTES_MAX: ByteCount = match cfg!(test) {
+    true => ByteCount::kib(2),
+    false => FRAME_BYTES_MAX,
+};
+const _: () = assert!(GREETING_BYTES_MAX.0 <= LINK_FRAME_BYTES_MAX.0);
+const _: () = assert!(LINK_FRAME_BYTES_MAX.0 <= FRAME_BYTES_MAX.0);
+// Records are not copied: the largest batch fits one frame, with a write group's other entries.
+const _: () = assert!(BATCH_BYTES_MAX.0 + 2 * GROUP_BYTES_MAX.0 <= FRAME_BYTES_MAX.0);
+
+/// The largest frame that is reassembled from fragments. Lengths within a frame have 32 bits.
+pub const LINK_MESSAGE_BYTES_MAX: ByteCount = ByteCount(u32::MAX as u64);
+// A metadata snapshot fits with the most topics and groups, each with the longest name and 3 KiB
+// of configuration.
+const _: () = assert!(
+    (PARTITIONS_PER_NODE_MAX as usize + GROUPS_CONFIGURED_MAX) * (TOPIC_NAME_BYTES_MAX + (3 << 10))
+        <= LINK_MESSAGE_BYTES_MAX.as_usize()
+);
+
+/// A follower leaves the ISR if it has not acknowledged records after this time, not counting the
+/// time that they and the acknowledgement spend on a slow link.
+pub const FOLLOWER_TIMEOUT: Span = Span::millis(1_500);
 
 // --------------------------------------------------------------------------- topics and producers
 

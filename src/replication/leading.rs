@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use super::replicator::Wish;
 use super::throttle::Window;
+use crate::base::limits::FOLLOWER_TIMEOUT;
 use crate::base::{NodeId, Span, Ticks};
 use crate::cluster::{ReplicaSet, SetId};
 use crate::journal::{Sequence, StreamId};
 use crate::log::{History, Offset};
-
-/// A follower that makes no progress for this long is removed from the ISR.
-const SILENCE_MAX: Span = Span::millis(1_500);
 
 /// A set that this shard leads.
 #[derive(Debug)]
@@ -154,6 +152,8 @@ pub struct Sending {
     /// Those that it has not: of which group each is, its bytes, and when it was sent.
     pub owed: VecDeque<(Sequence, usize, Ticks)>,
     pub owed_bytes: usize,
+    /// The time that frames and their acknowledgement currently spend on the link.
+    pub link_delay: Span,
     /// When the follower last confirmed a frame.
     progressed: Ticks,
     pub catch_up: Window,
@@ -169,6 +169,7 @@ impl Sending {
             confirmed: 0,
             owed: VecDeque::new(),
             owed_bytes: 0,
+            link_delay: Span(0),
             progressed: Ticks(0),
             catch_up: Window::default(),
             may_lack: false,
@@ -230,6 +231,6 @@ impl Sending {
     /// producers down. `unready`: since when it is being compared or is catching up.
     pub fn is_late(&self, unready: Option<Ticks>, now: Ticks) -> bool {
         let waits_since = unready.or(self.waits_since().map(|since| since.max(self.progressed)));
-        waits_since.is_some_and(|since| now.since(since) >= SILENCE_MAX)
+        waits_since.is_some_and(|since| now.since(since + self.link_delay) >= FOLLOWER_TIMEOUT)
     }
 }

@@ -33,6 +33,7 @@ mod following;
 mod health;
 mod isr;
 mod leading;
+mod link_delay;
 mod mending;
 mod readings;
 mod resting;

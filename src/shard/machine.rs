@@ -16,7 +16,7 @@ use crate::shard::partitions::Owner;
 
 use super::cluster::Nodes;
 use super::listener_updates::ListenerUpdates;
-use super::message::Message;
+use super::message::{Message, MigratingPeer};
 use super::peers::life::SLEEP_MAX;
 use super::stop::Life;
 use super::timers::Timer;
@@ -88,10 +88,10 @@ impl Machine for Shard {
                 let turn = &mut self.turn;
                 self.clients.detached(connection, socket, block, turn);
             }
-            Event::Attached { connection } => self.clients.attached(connection, &mut self.turn),
+            Event::Attached { connection } => self.attached(connection),
             Event::Disk(done) => self.owner.completed(now, done),
             Event::Bound(outcome) => self.listeners_bound(outcome),
-            Event::Dialled { .. } => unreachable!("a broker dials nobody"),
+            Event::Dialled { .. } => unreachable!("only a node of a cluster dials"),
             Event::Mesh { from, message } => self.deliver(from, message),
             Event::Clock { is_synchronised } => self.life.kernel_clock.vouches = is_synchronised,
             Event::Wake => {
@@ -158,6 +158,7 @@ impl Shard {
             Event::Dialled { .. } => true,
             Event::Received { connection, .. }
             | Event::Sent { connection }
+            | Event::Detached { connection, .. }
             | Event::Closed { connection, .. } => {
                 nodes.peers.has(*connection) || nodes.callers.has(*connection)
             }
@@ -206,8 +207,35 @@ impl Shard {
                 nodes.peers.received(connection, block, count, turn);
             }
             Event::Sent { connection } => nodes.peers.sent(connection, now),
+            Event::Detached {
+                connection, socket, ..
+            } => nodes.peers.detached(connection, socket, &mut self.turn),
             Event::Closed { connection, .. } => nodes.peers.closed(connection),
             _ => {}
+        }
+    }
+
+    /// Takes another node's connection that a different shard has accepted.
+    pub(super) fn peer_migrated(&mut self, peer: MigratingPeer) {
+        if let Some(nodes) = &mut self.nodes {
+            nodes.peers.migrated(peer);
+        }
+    }
+
+    /// Tells replication how slow each link is, before the tick checks the followers' timeouts.
+    fn peers_timer(&mut self) {
+        if let Some(nodes) = &mut self.nodes {
+            let delay_to = |node| nodes.peers.delay_to(node, self.turn.now.ticks);
+            nodes.replicator.set_link_delays(delay_to);
+        }
+        self.peers_tick();
+    }
+
+    /// A connection has migrated here: another node's, or a client's.
+    fn attached(&mut self, id: ConnectionId) {
+        let nodes = self.nodes.as_mut();
+        if !nodes.is_some_and(|nodes| nodes.peers.attached(id, &mut self.turn)) {
+            self.clients.attached(id, &mut self.turn);
         }
     }
 
@@ -273,7 +301,7 @@ impl Shard {
                 Timer::ShareLoad => self.shares.load(&self.owner, &mut self.turn),
                 Timer::Lending => self.lending.wake(&self.owner, &mut self.turn),
                 Timer::Tick => self.tick(),
-                Timer::Peers => self.peers_tick(),
+                Timer::Peers => self.peers_timer(),
                 Timer::StopDeadline => self.stop_deadline(),
             }
         }

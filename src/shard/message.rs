@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -112,6 +112,8 @@ pub enum Message {
 
     /// A connection migrates to the shard that gets this.
     Migrate(Box<MigratingConnection>),
+    /// The same for another node's connection.
+    MigratePeer(Box<MigratingPeer>),
 
     /// To an owner: append these batches, and reply when they are as durable as their topics'
     /// configs and `wait` ask.
@@ -518,6 +520,14 @@ pub enum QuotaMessage {
 pub struct MigratingConnection {
     pub connection: Connection,
     pub socket: DetachedSocket,
+}
+
+/// Another node's connection on its way to the shard that its greeting names.
+#[derive(Debug)]
+pub struct MigratingPeer {
+    pub socket: DetachedSocket,
+    pub from: Option<SocketAddr>,
+    pub greeting: Bytes,
 }
 
 /// What identifies a client on a connection without ApiVersions.

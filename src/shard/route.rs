@@ -42,6 +42,7 @@ impl Shard {
             Message::Offloaded(ended) => self.offload_ended(*ended),
             Message::Compacted(worked) => self.owner.compacted(*worked),
             Message::Migrate(migrating) => self.clients.connection_migrated(*migrating),
+            Message::MigratePeer(peer) => self.peer_migrated(*peer),
 
             Message::Produce {
                 token,

@@ -39,6 +39,8 @@ pub struct Inbound {
     last: usize,
     /// `socket.request.max.bytes`.
     max: ByteCount,
+    /// The limit for frames other than Produce requests.
+    other_max: ByteCount,
 }
 
 /// The next frame in the buffer.
@@ -78,7 +80,21 @@ impl Inbound {
             typical: FRAME_ROOM_CLASSES[0].as_usize(),
             last: 0,
             max,
+            other_max: max.min(FRAME_BYTES_MAX_BUT_PRODUCE),
         }
+    }
+
+    /// An empty buffer for frames of another node. They have no API key, so `max` holds for all.
+    pub fn of_peer(max: ByteCount) -> Self {
+        let mut inbound = Self::new(max);
+        inbound.set_peer_max(max);
+        inbound
+    }
+
+    /// Sets the limit for the next frames of another node.
+    pub fn set_peer_max(&mut self, max: ByteCount) {
+        assert!(max <= FRAME_BYTES_MAX, "no block holds a frame of {max:?}");
+        (self.max, self.other_max) = (max, max);
     }
 
     /// The driver returns a block with newly received bytes.
@@ -223,7 +239,7 @@ impl Inbound {
         let key = key.map(|bytes| i16::from_be_bytes(*bytes));
         match key.is_none_or(|key| key == PRODUCE) {
             true => self.max,
-            false => self.max.min(FRAME_BYTES_MAX_BUT_PRODUCE),
+            false => self.other_max,
         }
     }
 

@@ -154,3 +154,13 @@ fn the_operators_bound_on_requests_holds_to_the_byte() {
         );
     }
 }
+
+#[test]
+fn a_peers_frame_may_have_the_whole_limit_whatever_its_first_bytes_are() {
+    let body = vec![4; FRAME_BYTES_MAX_BUT_PRODUCE.as_usize() + 1];
+    let bytes = framed(std::slice::from_ref(&body));
+
+    let frames = feed(&mut Inbound::of_peer(FRAME_BYTES_MAX), &bytes, 1 << 20);
+
+    assert!(frames == [body]);
+}

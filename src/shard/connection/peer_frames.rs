@@ -14,6 +14,7 @@ pub enum First {
     Verified = 70,
     Join = 71,
     SentAway = 72,
+    Fragment = 73,
     VerifyAt = 88,
     Ask = 96,
     Answer = 97,
@@ -21,4 +22,11 @@ pub enum First {
     Ends = 99,
     Batch = 112,
     Appended = 113,
+}
+
+/// True for the first byte of a frame that must not wait behind records: Raft messages and
+/// heartbeats. Such a frame has no order relative to frames of other kinds.
+pub fn is_control(first: u8) -> bool {
+    let control = [First::Letter, First::Joined, First::Alive, First::SentAway];
+    control.iter().any(|kind| *kind as u8 == first)
 }

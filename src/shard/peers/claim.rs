@@ -7,8 +7,9 @@
 
 use bytes::Bytes;
 
+use super::connection::Stage;
 use super::handshake::Hello;
-use super::{LINK_SILENCE_MAX, News, Peers, Stage};
+use super::{LINK_SILENCE_MAX, News, Peers};
 use crate::base::plant::is_planted;
 use crate::base::{NodeId, Span, Ticks};
 use crate::runtime::ConnectionId;
@@ -94,7 +95,7 @@ impl Peers {
         // For a moment a node that has restarted is sent away, too, but never while it has a link.
         let is_linked = contact.is_some_and(|contact| contact.link.is_some());
         if is_linked && self.may_complain(other.from, now) {
-            let from = self.links.get(&id).and_then(|link| link.from);
+            let from = self.connections.get(&id).and_then(|it| it.from);
             tracing::error!(
                 node = other.from.0,
                 from = from.map(|address| address.to_string()),
@@ -105,7 +106,7 @@ impl Peers {
         }
         self.send(id, vec![Bytes::from_static(&[SENT_AWAY])], now);
         // If this side closed it now, the other might not get to read that.
-        self.stage(id, Stage::SentAway);
+        self.set_stage(id, Stage::SentAway);
         true
     }
 

@@ -8,7 +8,7 @@ use super::claim::Claim;
 /// What is known of another node.
 #[derive(Debug)]
 pub struct Contact {
-    /// The link, once both have recognised each other.
+    /// The link's only connection, or its control connection, once the handshake is complete.
     pub link: Option<ConnectionId>,
     /// The process that was last there.
     pub process: u64,
@@ -94,8 +94,8 @@ impl Contact {
         }
     }
 
-    /// The shard `met` has taken a dial of `own`, which dials again at once. If the node seems to
-    /// have no shard of that number, the usual wait stays: it may start again with more.
+    /// Shard `met` of a legacy node has answered a dial of shard `own`, which dials again at once.
+    /// If the node seems to lack that shard, the usual backoff stays: it may restart with more.
     pub(super) fn missed(&mut self, met: ShardId, own: ShardId, now: Ticks) {
         self.misses = match met < own {
             true => self.misses.saturating_add(1),

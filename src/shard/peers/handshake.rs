@@ -5,12 +5,15 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
 use crate::base::NodeId;
+use crate::base::limits::GREETING_BYTES_MAX;
 use crate::cluster::quorum::{In, Out};
 
 /// The first bytes of a link, and the version of all that follows.
 const MAGIC: u32 = 0x4857_4701;
 /// The longest name of a cluster.
 const NAME_BYTES_MAX: usize = 64;
+// The fixed fields of a greeting, its proof and its purpose take less than 128 bytes.
+const _: () = assert!(NAME_BYTES_MAX + 128 <= GREETING_BYTES_MAX.as_usize());
 
 /// A proof, as long as the hash.
 pub type Proof = [u8; 32];
@@ -81,6 +84,53 @@ impl Hello {
     }
 }
 
+/// What a connection is dialled for. It follows the dialler's `Hello`, where a legacy node ignores
+/// it. A node that has understood it appends `Link` to the proof in its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// No bytes. The sender is a probe, or a release that has one connection for each link, knows
+    /// no fragments, and answers from whichever shard accepted the connection.
+    Legacy,
+    /// The first connection of a link.
+    Link,
+    /// The records connection of the link whose first greeting had this number.
+    Records { link: u128 },
+}
+
+impl Purpose {
+    pub fn append_to(self, frame: &mut Vec<u8>) {
+        match self {
+            Self::Legacy => {}
+            Self::Link => frame.push(1),
+            Self::Records { link } => {
+                frame.push(2);
+                frame.extend_from_slice(&link.to_le_bytes());
+            }
+        }
+    }
+
+    /// None: malformed. Further bytes are ignored, so that a later release can add some.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        match bytes.split_first() {
+            None => Some(Self::Legacy),
+            Some((1, _)) => Some(Self::Link),
+            Some((2, rest)) => {
+                let link = u128::from_le_bytes(*rest.first_chunk()?);
+                Some(Self::Records { link })
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+/// Splits what follows the `Hello` of an answer into the proof, and `Link` or `Legacy`.
+pub fn split_answer(bytes: &[u8]) -> (&[u8], Purpose) {
+    match bytes.split_at_checked(size_of::<Proof>()) {
+        Some((proof, [1, ..])) => (proof, Purpose::Link),
+        _ => (bytes, Purpose::Legacy),
+    }
+}
+
 /// That `speaker` knows the secret, given what both have said of themselves.
 pub fn prove(secret: &[u8], speaker: &Hello, other: &Hello) -> Proof {
     mac(secret, speaker, other).finalize().into_bytes().into()
@@ -141,6 +191,20 @@ mod tests {
         assert_eq!(Hello::decode(&greeting), None);
         assert!(why_unknown(&greeting).contains("version"));
         assert!(!why_unknown(b"GET / HTTP/1.1").contains("version"));
+    }
+
+    #[test]
+    fn a_purpose_survives_its_bytes_and_an_answer_without_one_is_of_a_legacy_node() {
+        let records = Purpose::Records { link: 7 << 100 };
+        for purpose in [Purpose::Legacy, Purpose::Link, records] {
+            let mut bytes = Vec::new();
+            purpose.append_to(&mut bytes);
+            assert_eq!(Purpose::decode(&bytes), Some(purpose));
+        }
+        assert_eq!(Purpose::decode(&[2, 0]), None);
+
+        assert_eq!(split_answer(&[1; 32]), (&[1; 32][..], Purpose::Legacy));
+        assert_eq!(split_answer(&[1; 33]), (&[1; 32][..], Purpose::Link));
     }
 
     #[test]

@@ -1,94 +1,135 @@
-//! Signs of life between nodes: a link says nothing of a machine that has lost its power.
+//! Heartbeats between nodes. TCP alone does not notice a machine that has lost its power.
 
 use bytes::Bytes;
 
-use super::contact::Contact;
+use super::connection::Role;
 use super::{LINK_SILENCE_MAX, Peers};
+use crate::base::limits::FOLLOWER_TIMEOUT;
 use crate::base::{NodeId, ShardId, Span, Ticks};
 use crate::runtime::ConnectionId;
 use crate::shard::connection::peer_frames::First;
 
-/// A sign of life, on every link: one whose other end has lost power would stay for ever, if
-/// nothing is sent on it. The version of the sender's metadata follows.
+/// A heartbeat, sent on every connection. The version of the sender's metadata follows.
 pub(super) const ALIVE: u8 = First::Alive as u8;
-/// A question whether the other end lives: the time here follows, and comes back. Older versions
-/// pass over both frames, as they are too long for a sign of life.
-const ASKED: u8 = 0;
-const ANSWERED: u8 = 1;
-const ALIVE_WAIT: Span = Span::millis(200);
-/// A process that did nothing for this long can not tell who was silent meanwhile.
+/// A heartbeat may go on with one of these and a time: a ping has the sender's time, and its
+/// response repeats that.
+const PING: u8 = 0;
+const PING_RESPONSE: u8 = 1;
+const HEARTBEAT_INTERVAL: Span = Span::millis(200);
+/// A process that did nothing for this long cannot tell which peers were silent meanwhile.
 pub const SLEEP_MAX: Span = Span::millis(500);
 
 impl Peers {
-    pub(super) fn look_for_life(&mut self, now: Ticks) {
+    /// Ends links of which a connection is silent, and sends heartbeats when they are due.
+    pub(super) fn tick_heartbeats(&mut self, now: Ticks) {
         if now.since(self.ticked) >= SLEEP_MAX {
-            let contacts = self.contacts.values_mut();
-            contacts.for_each(|contact| contact.slept(now));
+            self.contacts.values_mut().for_each(|it| it.slept(now));
+            self.connections.values_mut().for_each(|it| it.heard = now);
             self.woke = now;
         }
         self.ticked = now;
-        let is_silent = |contact: &&mut Contact| now.since(contact.heard) >= LINK_SILENCE_MAX;
-        let silent = self.contacts.values_mut().filter(is_silent);
-        let silent = silent.filter_map(|contact| {
-            contact.fell_silent |= contact.link.is_some();
-            contact.link
-        });
-        let silent: Vec<ConnectionId> = silent.collect();
-        silent.into_iter().for_each(|id| self.end(id));
-        if now.since(self.greeted) >= ALIVE_WAIT {
-            self.greeted = now;
-            self.send_to_all(&self.sign_of_life().into(), now);
+        let is_due = now.since(self.heartbeat_sent) >= HEARTBEAT_INTERVAL;
+        let linked = self.connections.iter();
+        let linked = linked.filter_map(|(id, it)| Some((it.node()?, *id, it.heard)));
+        let mut linked: Vec<(NodeId, ConnectionId, Ticks)> = linked.collect();
+        linked.sort_unstable();
+        for (node, id, heard) in linked {
+            if now.since(heard) >= LINK_SILENCE_MAX {
+                self.contacts
+                    .entry(node)
+                    .and_modify(|it| it.fell_silent = true);
+                self.end(id);
+            } else if is_due {
+                self.send_heartbeat(id, now);
+            }
+        }
+        if is_due {
+            self.heartbeat_sent = now;
             if self.shard == ShardId::ZERO {
                 self.ask_for_life(now);
             }
         }
     }
 
-    /// This shard's metadata has this version. The others hear of a new one at once: a node that
-    /// does not get it from the quorum's leader learns so that it is behind.
+    /// Sends a ping if records may be queued on the connection, else a plain heartbeat, which
+    /// needs no response.
+    fn send_heartbeat(&mut self, id: ConnectionId, now: Ticks) {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        let is_control = matches!(connection.role, Role::Control { .. });
+        let frame = if std::mem::take(&mut connection.is_busy) && !is_control {
+            connection.round_trips.on_ping(now);
+            self.ping(PING, &now.0.to_be_bytes())
+        } else {
+            self.heartbeat().into()
+        };
+        self.send(id, vec![frame], now);
+    }
+
+    /// The time by which the link to a node may be delaying that node's acknowledgements. Zero if
+    /// nothing arrives from it: then the link is not slow, but the node is silent.
+    pub fn delay_to(&self, node: NodeId, now: Ticks) -> Span {
+        let connection = self.records_connection(node);
+        let connection = connection.and_then(|id| self.connections.get(&id));
+        let connection = connection.filter(|it| now.since(it.heard) < FOLLOWER_TIMEOUT);
+        connection.map_or(Span(0), |it| it.round_trips.delay(now))
+    }
+
+    /// Notes the version of this shard's metadata. Peers are told of a new one at once: a node that
+    /// does not get it from the quorum's leader learns this way that it is behind.
     pub fn note_version(&mut self, version: u64, now: Ticks) {
         if std::mem::replace(&mut self.version, version) != version && self.shard == ShardId::ZERO {
-            self.send_to_all(&self.sign_of_life().into(), now);
+            self.send_to_all(&self.heartbeat().into(), now);
         }
     }
 
-    fn sign_of_life(&self) -> Vec<u8> {
+    fn heartbeat(&self) -> Vec<u8> {
         let mut frame = vec![ALIVE];
         frame.extend_from_slice(&self.version.to_be_bytes());
         frame
     }
 
-    /// `kind` is `ASKED` or `ANSWERED`, `time` that of whoever asks.
-    fn inquiry(&self, kind: u8, time: &[u8]) -> Bytes {
-        let mut frame = self.sign_of_life();
+    /// `kind` is `PING` or `PING_RESPONSE`, and `time` is when the ping was sent.
+    fn ping(&self, kind: u8, time: &[u8]) -> Bytes {
+        let mut frame = self.heartbeat();
         frame.push(kind);
         frame.extend_from_slice(time);
         frame.into()
     }
 
-    /// Asks every other node whether it lives. The answers, which come at once, set
-    /// `Contact::lived` to `now`.
+    /// Pings every other node. Each response sets `Contact::lived` to `now`.
     pub fn ask_for_life(&mut self, now: Ticks) {
-        let question = self.inquiry(ASKED, &now.0.to_be_bytes());
-        self.send_to_all(&question, now);
+        let ping = self.ping(PING, &now.0.to_be_bytes());
+        self.send_to_all(&ping, now);
     }
 
-    pub(super) fn lives(&mut self, node: NodeId, sign: &[u8], now: Ticks) {
-        let Some((version, question)) = sign.split_first_chunk() else {
+    /// Handles a heartbeat without its first byte. One from a records connection may be older than
+    /// those from the control connection, so it says nothing about the node.
+    pub(super) fn on_heartbeat(&mut self, id: ConnectionId, node: NodeId, body: &[u8], now: Ticks) {
+        let Some((version, ping)) = body.split_first_chunk() else {
             return;
         };
-        let Some(contact) = self.contacts.get_mut(&node) else {
-            return;
-        };
-        contact.version = u64::from_be_bytes(*version);
-        match question.split_first_chunk() {
-            Some((&[ASKED], time)) => {
-                let answer = self.inquiry(ANSWERED, time);
-                self.send_to(node, vec![answer], now);
+        let contact = self.contacts.get_mut(&node);
+        let mut contact = contact.filter(|contact| contact.link == Some(id));
+        if let Some(contact) = &mut contact {
+            contact.version = u64::from_be_bytes(*version);
+        }
+        match ping.split_first() {
+            Some((&PING, time)) => {
+                let response = self.ping(PING_RESPONSE, time);
+                self.send(id, vec![response], now);
             }
-            Some((&[ANSWERED], time)) => {
-                let time = time.try_into().map(u64::from_be_bytes);
-                contact.lived = time.map_or(contact.lived, Ticks);
+            Some((&PING_RESPONSE, time)) => {
+                let Ok(sent) = time.try_into().map(u64::from_be_bytes).map(Ticks) else {
+                    return;
+                };
+                if let Some(contact) = contact {
+                    contact.lived = sent;
+                }
+                if let Some(connection) = self.connections.get_mut(&id) {
+                    connection.round_trips.on_response(sent, now);
+                }
             }
             _ => {}
         }

@@ -1,21 +1,33 @@
 //! Links to the shards of the same number on other nodes.
 //!
-//! Knows: who dials whom, how both recognise each other, frames, when a node was last heard.
+//! Knows: who dials whom, the handshake, frames, when a node was last heard.
 //! Must not know: what a frame means, clients, `Shard`.
-//! May use: `config`, `connection`, `turn`, `timers`.
+//! May use: `config`, `connection`, `message`, `turn`, `timers`.
 //!
-//! Of two nodes the one with the lower number dials; the other does too once a link is lost, only
-//! to see whether anybody is there. One link carries everything between two shards, in order. Begin
-//! at `Peers`, then `handshake`.
+//! Of two nodes the one with the lower number dials. The other dials once a link is lost, only to
+//! learn whether the process still runs.
+//!
+//! A link is one TCP connection, which delivers frames in order. A link of shard 0 also carries
+//! the quorum's traffic, and has two: the *control connection* for heartbeats and Raft messages,
+//! and the *records connection* for everything else. So no queue, in this process or in a kernel,
+//! holds records ahead of a heartbeat. Frames keep their order within each of the two, and the link
+//! ends when either connection does. A link to a legacy node (`Purpose::Legacy`) has one.
+//!
+//! Begin at `Peers`, then `greeting`.
 
 pub mod awaited;
 pub mod claim;
 pub mod comings;
+mod connection;
 pub mod contact;
+mod fragments;
+mod greeting;
 pub mod handshake;
 pub mod knock;
 pub mod life;
 mod majority;
+mod migration;
+mod round_trips;
 mod silence;
 
 use std::collections::BTreeMap;
@@ -24,30 +36,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::{ByteCount, IdMap, NodeId, Seldom, ShardId, Span, Ticks};
+use crate::base::{IdMap, NodeId, Seldom, ShardId, Span, Ticks};
 use crate::runtime::event::Receive;
 use crate::runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
 use crate::shard::config::cluster::ClusterConfig;
-use crate::shard::connection::inbound::{Inbound, NextFrame};
-use crate::shard::connection::outbound::Outbound;
+use crate::shard::connection::inbound::NextFrame;
+use crate::shard::connection::peer_frames::is_control;
 use crate::shard::message::Message;
 use crate::shard::timers::Timer;
 use crate::shard::turn::Turn;
 
 use claim::{Refused, SENT_AWAY};
+use connection::{PeerConnection, Role, Stage};
 use contact::Contact;
-use handshake::{Hello, is_proven, prove, why_unknown};
+use fragments::FRAGMENT;
+use handshake::{Purpose, why_unknown};
 use life::ALIVE;
+use migration::Migrations;
 
-/// The largest frame: the metadata of very many topics, or a batch with its neighbours.
-const FRAME_BYTES_MAX: ByteCount = ByteCount::mib(256);
 /// Before a node is dialled again; and after a link is lost at first, doubled each time. A refused
 /// dial proves that the process has ended, but its kernel may still take a few.
 const REDIAL_WAIT: Span = Span::millis(100);
 const REDIAL_WAIT_MIN: Span = Span::millis(5);
-/// Both must have recognised each other after this.
+/// The time that a handshake may take. A link must have its records connection within it, too.
 const GREETING_WAIT: Span = Span::seconds(2);
-/// A link that has been silent for this long is given up, and dialled anew.
+/// A link is closed and dialled again if one of its connections is silent for this long.
 const LINK_SILENCE_MAX: Span = Span::seconds(2);
 const COMPLAINT_WAIT: Span = Span::seconds(60);
 
@@ -60,36 +73,6 @@ pub enum News {
     /// Nobody listens any more where a node was: its process has surely ended.
     Gone,
     Frame(NodeId, Bytes),
-}
-
-#[derive(Debug)]
-enum Stage {
-    /// It was accepted; a greeting is awaited.
-    Accepted,
-    /// This side dialled, and has greeted.
-    Greeted(Hello),
-    /// The same, only to see which process is there: no link comes of it.
-    Looks(Hello),
-    /// This side was greeted, and has answered with its proof; the other's is awaited.
-    Answered {
-        own: Hello,
-        other: Hello,
-    },
-    Up(NodeId),
-    /// The other side is not the node that it says, and is to close the connection.
-    SentAway,
-}
-
-#[derive(Debug)]
-struct Link {
-    stage: Stage,
-    /// None: this side dialled.
-    from: Option<SocketAddr>,
-    since: Ticks,
-    inbound: Inbound,
-    outbound: Outbound,
-    is_receiving: bool,
-    is_closing: bool,
 }
 
 /// The links of one shard.
@@ -105,15 +88,16 @@ pub struct Peers {
     version: u64,
     /// The newest that another node had named at the last tick; None: this one was not current.
     due_version: Option<u64>,
-    links: IdMap<ConnectionId, Link>,
+    connections: IdMap<ConnectionId, PeerConnection>,
+    migrations: Migrations,
     contacts: BTreeMap<NodeId, Contact>,
-    dials: BTreeMap<DialTicket, NodeId>,
+    /// Dials in flight. One for a records connection names its control connection.
+    dials: BTreeMap<DialTicket, (NodeId, Option<ConnectionId>)>,
     next_ticket: u64,
     ticked: Ticks,
     /// When it last began to do something after a long pause.
     woke: Ticks,
-    /// When signs of life were last sent.
-    greeted: Ticks,
+    heartbeat_sent: Ticks,
     /// Since when others send this process away, if they do.
     pub refused: Option<Refused>,
     /// For each reason to refuse a connection: when the log last gave it.
@@ -139,12 +123,13 @@ impl Peers {
             has_quorum: false,
             version: 0,
             due_version: None,
-            links: IdMap::default(),
+            connections: IdMap::default(),
+            migrations: Migrations::default(),
             dials: BTreeMap::new(),
             next_ticket: 0,
             ticked: Ticks(0),
             woke: Ticks(0),
-            greeted: Ticks(0),
+            heartbeat_sent: Ticks(0),
             refused: None,
             refusals: BTreeMap::new(),
             out: Vec::new(),
@@ -179,43 +164,55 @@ impl Peers {
     }
 
     pub fn has(&self, connection: ConnectionId) -> bool {
-        self.links.contains_key(&connection)
+        self.connections.contains_key(&connection)
     }
 
     /// Another node has connected.
     pub fn accepted(&mut self, id: ConnectionId, from: SocketAddr, now: Ticks) {
-        let from = Some(from);
-        let link = Link::new(Stage::Accepted, now);
-        self.links.insert(id, Link { from, ..link });
+        let connection = PeerConnection::new(Stage::Accepted, Some(from), now);
+        self.connections.insert(id, connection);
     }
 
-    /// Dials those that are to be dialled, and gives up greetings that take too long, and links
-    /// that are silent.
+    /// Sends heartbeats and dials, and closes silent links and handshakes that take too long.
     pub fn tick(&mut self, now: Ticks) {
-        self.look_for_life(now);
+        self.tick_heartbeats(now);
         self.dial(now);
-        let is_late = |link: &Link| {
-            !matches!(link.stage, Stage::Up(_)) && now.since(link.since) >= GREETING_WAIT
+        let is_late = |connection: &PeerConnection| {
+            let is_incomplete = match connection.stage {
+                Stage::Up(_) => matches!(connection.role, Role::Control { records: None, .. }),
+                // The driver may have detached it already.
+                Stage::Migrating { .. } => false,
+                _ => true,
+            };
+            is_incomplete && now.since(connection.since) >= GREETING_WAIT
         };
-        let late = self.links.iter().filter(|(_, link)| is_late(link));
+        let late = self.connections.iter().filter(|(_, it)| is_late(it));
         let late: Vec<ConnectionId> = late.map(|(id, _)| *id).collect();
         late.into_iter().for_each(|id| self.end(id));
     }
 
-    /// Dials those whose time has come.
+    /// Dials the nodes that have no link and whose backoff has passed.
     pub fn dial(&mut self, now: Ticks) {
+        let mut due = Vec::new();
         for (node, contact) in &mut self.contacts {
             let is_due = contact.dial_at <= now && contact.link.is_none() && !contact.is_dialled;
-            let peer = self.config.peers.iter().find(|peer| peer.node == *node);
-            let looks = contact.process != 0 && !contact.has_ended;
-            if let Some(peer) = peer.filter(|_| is_due && (self.own < *node || looks)) {
+            let is_probed = contact.process != 0 && !contact.has_ended;
+            if is_due && (self.own < *node || is_probed) {
                 contact.is_dialled = true;
-                self.next_ticket += 1;
-                let ticket = DialTicket(self.next_ticket);
-                self.dials.insert(ticket, *node);
-                let (host, port) = (peer.host.clone(), peer.port);
-                self.dials_out.push(Dial { ticket, host, port });
+                due.push(*node);
             }
+        }
+        due.into_iter().for_each(|node| self.start_dial(node, None));
+    }
+
+    /// `control`: the dial is for the records connection of this link.
+    fn start_dial(&mut self, node: NodeId, control: Option<ConnectionId>) {
+        if let Some(peer) = self.config.peers.iter().find(|peer| peer.node == node) {
+            self.next_ticket += 1;
+            let ticket = DialTicket(self.next_ticket);
+            self.dials.insert(ticket, (node, control));
+            let (host, port) = (peer.host.clone(), peer.port);
+            self.dials_out.push(Dial { ticket, host, port });
         }
     }
 
@@ -226,9 +223,15 @@ impl Peers {
         turn: &mut Turn,
     ) {
         let now = turn.now.ticks;
-        let Some(node) = self.dials.remove(&ticket) else {
+        let Some((node, control)) = self.dials.remove(&ticket) else {
             return;
         };
+        if let Some(control) = control {
+            return match outcome {
+                Ok(id) => self.greet_for_records(id, node, control, turn),
+                Err(_) => self.end(control),
+            };
+        }
         let Some(contact) = self.contacts.get_mut(&node) else {
             return;
         };
@@ -236,17 +239,9 @@ impl Peers {
         contact.dial_wait = Span(contact.dial_wait.0 * 2).min(REDIAL_WAIT);
         turn.timers.set(contact.dial_at, Timer::Peers);
         match outcome {
-            Ok(id) => {
-                let hello = self.hello(node, turn);
-                let greeting = hello.encode();
-                let stage = match self.own > node {
-                    // A process is there, and will dial. Is it the same?
-                    true => Stage::Looks(hello),
-                    false => Stage::Greeted(hello),
-                };
-                self.links.insert(id, Link::new(stage, now));
-                self.send(id, vec![greeting.into()], now);
-            }
+            // The other node dials the link. This one only asks which process it is.
+            Ok(id) if self.own > node => self.greet(id, node, Purpose::Legacy, turn),
+            Ok(id) => self.greet(id, node, Purpose::Link, turn),
             Err(refusal) => {
                 contact.is_dialled = false;
                 if refusal.nobody_listens && !contact.has_ended && contact.link.is_none() {
@@ -258,64 +253,89 @@ impl Peers {
         }
     }
 
-    fn hello(&self, to: NodeId, turn: &mut Turn) -> Hello {
-        let number = u128::from(turn.random.next_u64()) << 64 | u128::from(turn.random.next_u64());
-        Hello {
-            from: self.own,
-            to,
-            shard: self.shard.0,
-            process: self.config.process,
-            number,
-            has_quorum: self.has_quorum,
-            cluster: self.cluster.clone(),
-        }
+    fn greet(&mut self, id: ConnectionId, node: NodeId, purpose: Purpose, turn: &mut Turn) {
+        let hello = self.hello(node, turn);
+        let mut greeting = hello.encode();
+        purpose.append_to(&mut greeting);
+        let stage = match self.own > node {
+            true => Stage::Probing(hello),
+            false => Stage::Greeted(hello),
+        };
+        let connection = PeerConnection::new(stage, None, turn.now.ticks);
+        self.connections.insert(id, connection);
+        self.send(id, vec![greeting.into()], turn.now.ticks);
+    }
+
+    fn greet_for_records(
+        &mut self,
+        id: ConnectionId,
+        node: NodeId,
+        control: ConnectionId,
+        turn: &mut Turn,
+    ) {
+        let Some(link) = self.awaits_records(control) else {
+            // The link has ended during the dial.
+            let connection = PeerConnection::new(Stage::Accepted, None, turn.now.ticks);
+            self.connections.insert(id, connection);
+            return self.end(id);
+        };
+        self.greet(id, node, Purpose::Records { link }, turn);
+        self.adopt_records(control, id);
     }
 
     pub fn received(&mut self, id: ConnectionId, block: Block, count: usize, turn: &mut Turn) {
-        let Some(link) = self.links.get_mut(&id) else {
+        let now = turn.now.ticks;
+        let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
-        link.is_receiving = false;
-        link.inbound.received(block);
+        connection.is_receiving = false;
+        connection.inbound.received(block);
         if count == 0 {
             return self.end(id);
         }
-        if let Stage::Up(node) = link.stage
-            && let Some(contact) = self.contacts.get_mut(&node)
-        {
-            contact.hear(turn.now.ticks);
+        connection.heard = now;
+        if let Some(contact) = connection.node().and_then(|it| self.contacts.get_mut(&it)) {
+            contact.hear(now);
         }
-        while let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_closing) {
-            match link.inbound.next_frame() {
-                NextFrame::Complete(frame) => self.frame(id, frame, turn),
-                NextFrame::Partial => break,
+        while let Some(connection) = self.connections.get_mut(&id).filter(|it| is_read(it)) {
+            match connection.inbound.next_frame() {
+                NextFrame::Complete(frame) => self.on_frame(id, frame, turn),
+                NextFrame::Partial => {
+                    connection.is_busy |= connection.inbound.has_partial_frame();
+                    break;
+                }
+                NextFrame::InvalidLength { .. } if matches!(connection.stage, Stage::Accepted) => {
+                    return self.refuse(id, None, why_unknown(&[]), now);
+                }
                 NextFrame::InvalidLength { .. } => return self.end(id),
             }
         }
     }
 
-    fn frame(&mut self, id: ConnectionId, frame: Bytes, turn: &mut Turn) {
-        let Some(link) = self.links.get_mut(&id) else {
+    fn on_frame(&mut self, id: ConnectionId, frame: Bytes, turn: &mut Turn) {
+        let now = turn.now.ticks;
+        let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
-        match link.stage {
-            Stage::Up(node) => {
-                return match frame.split_first_chunk() {
-                    Some((&[ALIVE], rest)) => self.lives(node, rest, turn.now.ticks),
-                    Some((&[SENT_AWAY], _)) => self.sent_away(node, turn.now.ticks),
-                    _ => self.news.push(News::Frame(node, frame)),
-                };
-            }
-            Stage::SentAway => return,
-            _ => {}
+        if let Stage::Up(node) = connection.stage {
+            connection.is_busy |= frame.first() != Some(&ALIVE);
+            return match frame.first() {
+                Some(&ALIVE) => self.on_heartbeat(id, node, &frame[1..], now),
+                Some(&SENT_AWAY) => self.sent_away(node, now),
+                Some(&FRAGMENT) => match connection.reassembly.add(&frame) {
+                    Ok(whole) => self.news.extend(whole.map(|it| News::Frame(node, it))),
+                    Err(_) => self.end(id),
+                },
+                _ => self.news.push(News::Frame(node, frame)),
+            };
         }
-        let stage = std::mem::replace(&mut link.stage, Stage::Accepted);
+        let stage = std::mem::replace(&mut connection.stage, Stage::Accepted);
         let dialled = match &stage {
-            Stage::Greeted(own) | Stage::Looks(own) => Some(own.to),
+            Stage::Greeted(own) | Stage::Probing(own) => Some(own.to),
             _ => None,
         };
-        if let Err(why) = self.greeted(id, stage, &frame, turn) {
-            self.refuse(id, dialled, why, turn.now.ticks);
+        if let Err(why) = self.on_handshake_frame(id, stage, &frame, turn) {
+            self.refuse(id, dialled, why, now);
         }
     }
 
@@ -323,7 +343,7 @@ impl Peers {
     /// dials again later: the other process may have had a wrong secret, and start again with the
     /// right one.
     fn refuse(&mut self, id: ConnectionId, dialled: Option<NodeId>, why: &'static str, now: Ticks) {
-        match (dialled, self.links.get(&id).and_then(|link| link.from)) {
+        match (dialled, self.connections.get(&id).and_then(|it| it.from)) {
             (Some(node), _) if self.may_complain(node, now) => {
                 tracing::warn!("there is no link to node {}: {why}", node.0);
             }
@@ -345,108 +365,10 @@ impl Peers {
             .may(now, COMPLAINT_WAIT)
     }
 
-    /// Takes the next step of two nodes that recognise each other.
-    fn greeted(
-        &mut self,
-        id: ConnectionId,
-        stage: Stage,
-        frame: &Bytes,
-        turn: &mut Turn,
-    ) -> Result<(), &'static str> {
-        let now = turn.now.ticks;
-        let secret = self.config.secret.clone();
-        match stage {
-            Stage::Accepted => {
-                let (other, _) = Hello::decode(frame).ok_or_else(|| why_unknown(frame))?;
-                self.check(&other)?;
-                // If it looks for another shard, it sees so from the answer, and dials again.
-                let own = self.hello(other.from, turn);
-                let mut answer = own.encode();
-                answer.extend_from_slice(&prove(&secret, &own, &other));
-                self.stage(id, Stage::Answered { own, other });
-                self.send(id, vec![answer.into()], now);
-            }
-            Stage::Greeted(own) => {
-                let answer = Hello::decode(frame).ok_or_else(|| why_unknown(frame))?;
-                let (other, proof) = answer;
-                self.check(&other)?;
-                if other.shard != self.shard.0 {
-                    // Which of its shards takes a connection is chance.
-                    self.stage(id, Stage::Greeted(own));
-                    self.end(id);
-                    if let Some(contact) = self.contacts.get_mut(&other.from) {
-                        contact.missed(ShardId(other.shard), self.shard, now);
-                    }
-                    self.dial(now);
-                    return Ok(());
-                }
-                if other.from != own.to || !self.is_proven(&other, &own, proof) {
-                    return Err("it has another secret, or is another node than it should be");
-                }
-                let proof = prove(&secret, &own, &other);
-                self.send(id, vec![proof.to_vec().into()], now);
-                self.up(id, &other, now);
-            }
-            Stage::Answered { own, other } => {
-                if !self.is_proven(&other, &own, frame) {
-                    return Err("it has another secret");
-                }
-                if !self.send_away(id, &other, now) {
-                    self.up(id, &other, now);
-                }
-            }
-            Stage::Looks(own) => {
-                let (other, proof) = Hello::decode(frame).ok_or_else(|| why_unknown(frame))?;
-                self.found_at_home(&own, &other, proof, now);
-                self.stage(id, Stage::Looks(own));
-                self.end(id);
-            }
-            Stage::Up(_) | Stage::SentAway => {}
+    fn set_stage(&mut self, id: ConnectionId, stage: Stage) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.stage = stage;
         }
-        Ok(())
-    }
-
-    /// True if `speaker` knows a secret that is valid here.
-    fn is_proven(&self, speaker: &Hello, other: &Hello, proof: &[u8]) -> bool {
-        let secrets = [Some(&self.config.secret), self.config.other_secret.as_ref()];
-        let mut secrets = secrets.into_iter().flatten();
-        secrets.any(|secret| is_proven(secret, speaker, other, proof))
-    }
-
-    fn check(&self, other: &Hello) -> Result<(), &'static str> {
-        if other.to != self.own || !self.contacts.contains_key(&other.from) {
-            return Err("it is not in the list of nodes, or takes this one for another");
-        }
-        let is_foreign = !other.cluster.is_empty() && other.cluster != self.cluster;
-        if is_foreign && !self.cluster.is_empty() {
-            return Err("it belongs to another cluster");
-        }
-        Ok(())
-    }
-
-    fn stage(&mut self, id: ConnectionId, stage: Stage) {
-        if let Some(link) = self.links.get_mut(&id) {
-            link.stage = stage;
-        }
-    }
-
-    fn up(&mut self, id: ConnectionId, other: &Hello, now: Ticks) {
-        let node = other.from;
-        if let Some(old) = self.contacts.get(&node).and_then(|contact| contact.link) {
-            self.end(old);
-        }
-        self.stage(id, Stage::Up(node));
-        if let Some(contact) = self.contacts.get_mut(&node) {
-            contact.link = Some(id);
-            contact.is_process(other.process, now);
-            contact.has_quorum = other.has_quorum;
-            contact.hear(now);
-            contact.lived = Ticks(0);
-            contact.misses = 0;
-            contact.has_ended = false;
-            contact.is_dialled = false;
-        }
-        self.news.push(News::Began(node));
     }
 
     /// This node has lost a part of the metadata: the others are to take it in again.
@@ -469,25 +391,47 @@ impl Peers {
         }
     }
 
-    /// Sends a frame to a node, if it is there.
+    /// Sends a frame of any size to a node, if there is a link. Control frames (`is_control`) keep
+    /// their order among themselves, and so do all other frames.
     pub fn send_to(&mut self, node: NodeId, pieces: Vec<Bytes>, now: Ticks) {
-        if let Some(id) = self.contacts.get(&node).and_then(|contact| contact.link) {
-            self.send(id, pieces, now);
+        let Some(link) = self.contacts.get(&node).and_then(|contact| contact.link) else {
+            return;
+        };
+        let first = pieces.iter().find_map(|piece| piece.first());
+        if first.is_some_and(|first| is_control(*first)) {
+            return self.send(link, pieces, now);
+        }
+        let records = self.records_connection(node);
+        let Some(connection) = self.connections.get_mut(&records.unwrap_or(link)) else {
+            return;
+        };
+        if let Role::Control { queued, .. } = &mut connection.role {
+            return queued.push(pieces);
+        }
+        connection.is_busy = true;
+        connection.send(records.unwrap_or(link), pieces, now, &mut self.out);
+    }
+
+    /// The connection that carries records to a node, once its handshake is complete.
+    fn records_connection(&self, node: NodeId) -> Option<ConnectionId> {
+        let link = self.contacts.get(&node)?.link?;
+        match self.connections.get(&link)?.role {
+            Role::Control { records, .. } => {
+                records.filter(|id| self.connections.get(id).and_then(|it| it.node()).is_some())
+            }
+            Role::Only | Role::Records { .. } => Some(link),
         }
     }
 
-    fn send(&mut self, id: ConnectionId, mut pieces: Vec<Bytes>, now: Ticks) {
-        let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_closing) else {
-            return;
-        };
-        let length: usize = pieces.iter().map(Bytes::len).sum();
-        pieces.insert(0, Bytes::copy_from_slice(&(length as u32).to_be_bytes()));
-        link.outbound.send(id, pieces, now, &mut self.out);
+    fn send(&mut self, id: ConnectionId, pieces: Vec<Bytes>, now: Ticks) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closing) {
+            connection.send(id, pieces, now, &mut self.out);
+        }
     }
 
     pub fn sent(&mut self, id: ConnectionId, now: Ticks) {
-        if let Some(link) = self.links.get_mut(&id) {
-            link.outbound.sent(now);
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.outbound.sent(now);
         }
     }
 
@@ -497,7 +441,7 @@ impl Peers {
         contact.is_some_and(|contact| contact.complained.may(now, COMPLAINT_WAIT))
     }
 
-    /// What came on this node's link can not be from a sound one.
+    /// Closes the link to a node, if there is one.
     pub fn break_off(&mut self, node: NodeId) {
         if let Some(id) = self.contacts.get(&node).and_then(|contact| contact.link) {
             self.end(id);
@@ -505,8 +449,8 @@ impl Peers {
     }
 
     fn end(&mut self, id: ConnectionId) {
-        if let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_closing) {
-            link.is_closing = true;
+        if let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closing) {
+            connection.is_closing = true;
             self.close.push(id);
             self.forget(id);
         }
@@ -520,37 +464,43 @@ impl Peers {
         self.dial(now);
     }
 
-    /// The connection is gone.
+    /// The driver reports that a connection is gone.
     pub fn closed(&mut self, id: ConnectionId) {
-        // Whoever ended it has forgotten it already, and may have dialled again.
-        if self.links.get(&id).is_some_and(|link| !link.is_closing) {
+        // If this side ended it, it is forgotten already, and the node may have been dialled again.
+        if let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closing) {
+            connection.is_closing = true;
             self.forget(id);
         }
-        self.links.remove(&id);
+        self.connections.remove(&id);
     }
 
+    /// Ends the link or the dial that a closing connection belongs to.
     fn forget(&mut self, id: ConnectionId) {
-        let Some(link) = self.links.get(&id) else {
+        let Some(connection) = self.connections.get(&id) else {
             return;
         };
-        match &link.stage {
+        let sibling = connection.sibling();
+        match &connection.stage {
             Stage::Up(node) => {
                 let contact = self.contacts.get_mut(node);
                 if let Some(contact) = contact.filter(|contact| contact.link == Some(id)) {
                     contact.link = None;
-                    // Who is sent away again and again is not dialled the sooner for it.
-                    if self.ticked.since(link.since) >= REDIAL_WAIT {
+                    // A link that ends at once, again and again, keeps its backoff.
+                    if self.ticked.since(connection.since) >= REDIAL_WAIT {
                         contact.dial_wait = REDIAL_WAIT_MIN;
                     }
                     self.news.push(News::Ended(*node));
                 }
             }
-            Stage::Greeted(own) | Stage::Looks(own) => {
+            Stage::Greeted(own) | Stage::Probing(own) if sibling.is_none() => {
                 if let Some(contact) = self.contacts.get_mut(&own.to) {
                     contact.is_dialled = false;
                 }
             }
-            Stage::Accepted | Stage::Answered { .. } | Stage::SentAway => {}
+            _ => {}
+        }
+        if let Some(sibling) = sibling {
+            self.end(sibling);
         }
     }
 
@@ -560,10 +510,11 @@ impl Peers {
         actions
             .close
             .extend(self.close.drain(..).map(|id| (id, true)));
-        for (id, link) in &mut self.links {
-            if !link.is_receiving && !link.is_closing {
-                link.is_receiving = true;
-                let buffer = link.inbound.take_buffer(&self.pool);
+        self.migrations.end_turn(actions);
+        for (id, connection) in &mut self.connections {
+            if !connection.is_receiving && is_read(connection) {
+                connection.is_receiving = true;
+                let buffer = connection.inbound.take_buffer(&self.pool);
                 actions.receive.push(Receive {
                     connection: *id,
                     into: buffer.into,
@@ -574,16 +525,7 @@ impl Peers {
     }
 }
 
-impl Link {
-    fn new(stage: Stage, now: Ticks) -> Self {
-        Self {
-            stage,
-            from: None,
-            since: now,
-            inbound: Inbound::new(FRAME_BYTES_MAX),
-            outbound: Outbound::default(),
-            is_receiving: false,
-            is_closing: false,
-        }
-    }
+/// True while this shard takes bytes and frames from the connection.
+fn is_read(connection: &PeerConnection) -> bool {
+    !connection.is_closing && !matches!(connection.stage, Stage::Migrating { .. })
 }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use crate::base::{NodeId, Span, Ticks};
 use crate::runtime::ConnectionId;
 use crate::shard::machine::Shard;
+use crate::shard::timers::Timer;
 use crate::wire::messages::MetadataResponse;
 
 /// A client that asks again by itself does so after 80 to 120 ms.
@@ -86,6 +87,8 @@ impl Shard {
         } else if tells_of_loss {
             let later = Span(STAGGER.0 * self.nodes_before().count() as u64);
             self.requests.roused.insert(connection, from + later);
+            // The next regular tick may be further away than `STAGGER`.
+            self.turn.timers.set(from + later, Timer::Peers);
         }
     }
 

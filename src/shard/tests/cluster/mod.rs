@@ -18,6 +18,7 @@ mod handover;
 mod identity;
 mod inquiries;
 mod isolated;
+mod link_traffic;
 mod links;
 mod losses;
 mod members;

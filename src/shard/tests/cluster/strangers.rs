@@ -1,11 +1,13 @@
-//! Who connects to the port of the nodes without knowing their secret.
+//! The port of the nodes: strangers without the secret, and greetings of the last release.
 
 use bytes::Bytes;
 
 use super::{Cluster, End, NODES, PEER_PORT};
+use crate::base::limits::GREETING_BYTES_MAX;
 use crate::base::{NodeId, ShardId, Span};
 use crate::runtime::sim::logged;
-use crate::shard::peers::handshake::Hello;
+use crate::shard::connection::peer_frames::First;
+use crate::shard::peers::handshake::{Hello, is_proven, prove};
 
 impl Cluster {
     fn knock(&mut self, node: usize) -> End {
@@ -106,4 +108,69 @@ fn a_node_with_a_wrong_secret_is_one_of_them_again_once_it_has_the_right_one() {
     let told = format!("there is no link to node {last}: it has another secret");
     let told = lines.iter().filter(|line| line.contains(&told));
     assert_eq!(told.count(), NODES - 1, "one line of each: {lines:#?}");
+}
+
+/// A greeting of node 0 to node 1, as the last release and `doctor` send it.
+fn legacy_greeting(shard: u16) -> Hello {
+    Hello {
+        from: NodeId(0),
+        to: NodeId(1),
+        shard,
+        process: 77,
+        number: 5,
+        has_quorum: true,
+        cluster: String::new(),
+    }
+}
+
+#[test]
+fn a_large_frame_before_the_proof_closes_the_connection_at_its_length() {
+    let mut cluster = Cluster::formed(97);
+    let [fresh, greeted] = [0; 2].map(|_| cluster.knock(1));
+    cluster.say(greeted, &legacy_greeting(0).encode());
+    cluster.hear(greeted);
+
+    for end in [fresh, greeted] {
+        let length = (GREETING_BYTES_MAX.0 as u32 + 1).to_be_bytes();
+        cluster.net.world(1).send(end.1, length.to_vec().into());
+    }
+    cluster.pass(Span::millis(10));
+
+    assert!(cluster.closed.contains(&fresh) && cluster.closed.contains(&greeted));
+}
+
+#[test]
+fn each_of_64_shards_answers_the_first_greeting_that_names_it() {
+    let mut cluster = Cluster::down_of(98, &[1, 64, 1]);
+    cluster.boot(1);
+    cluster.pass(Span::seconds(1));
+
+    for shard in 0..64 {
+        let end = cluster.knock(1);
+        let greeting = legacy_greeting(shard);
+        cluster.say(end, &greeting.encode());
+
+        let (answer, proof) = cluster.hear(end);
+        assert_eq!(answer.shard, shard);
+        assert!(is_proven(b"a secret", &answer, &greeting, &proof));
+    }
+}
+
+#[test]
+fn a_node_of_the_last_release_gets_heartbeats_and_replication_on_its_one_connection() {
+    let mut cluster = Cluster::formed(99);
+    cluster.kill(0);
+    cluster.pass(Span::seconds(3));
+    let (end, greeting) = (cluster.knock(1), legacy_greeting(0));
+
+    cluster.say(end, &greeting.encode());
+    let (answer, _) = cluster.hear(end);
+    cluster.say(end, &prove(b"a secret", &greeting, &answer));
+    cluster.pass(Span::millis(500));
+
+    let frames = std::iter::from_fn(|| cluster.take_frame(end));
+    let kinds: Vec<u8> = frames.map(|frame| frame[0]).collect();
+    assert!(kinds.contains(&(First::Alive as u8)), "{kinds:?}");
+    assert!(kinds.iter().any(|kind| *kind < First::Letter as u8));
+    assert!(!kinds.contains(&(First::Fragment as u8)), "{kinds:?}");
 }

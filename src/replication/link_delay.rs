@@ -1,0 +1,14 @@
+//! A slow link delays a follower's acknowledgements, which is no reason to shrink the ISR.
+
+use super::replicator::Replicator;
+use crate::base::{NodeId, Span};
+
+impl Replicator {
+    /// Sets how long records and their acknowledgement currently spend on the link to each node.
+    /// The follower's timeout is longer by that much.
+    pub fn set_link_delays(&mut self, delay_to: impl Fn(NodeId) -> Span) {
+        for (node, link) in &mut self.links {
+            link.sending.link_delay = delay_to(*node);
+        }
+    }
+}

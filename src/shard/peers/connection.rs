@@ -1,0 +1,143 @@
+//! One TCP connection to another node: its handshake stage, its role in a link, and its buffers.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+
+use super::fragments::{self, Reassembly};
+use super::handshake::{Hello, Purpose};
+use super::round_trips::RoundTrips;
+use crate::base::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX, LINK_FRAME_BYTES_MAX};
+use crate::base::{NodeId, ShardId, Ticks};
+use crate::runtime::{ConnectionId, Send};
+use crate::shard::connection::inbound::Inbound;
+use crate::shard::connection::outbound::Outbound;
+
+/// How far the handshake has come.
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// The connection was accepted, and waits for the dialler's greeting.
+    Accepted,
+    /// The greeting names another shard of this node, which gets the socket once it is detached.
+    Migrating { to: ShardId, greeting: Bytes },
+    /// This side dialled, and has sent its greeting.
+    Greeted(Hello),
+    /// The same, only to learn which process listens there. No link results from it.
+    Probing(Hello),
+    /// This side has answered a greeting with its proof, and waits for the dialler's proof.
+    Answered {
+        own: Hello,
+        other: Hello,
+        purpose: Purpose,
+    },
+    /// Both sides have proven the secret.
+    Up(NodeId),
+    /// The peer is a second process with a node's id. It was told so, and is to close.
+    SentAway,
+}
+
+/// Which frames of its link a connection carries.
+#[derive(Debug)]
+pub(super) enum Role {
+    /// All of them.
+    Only,
+    /// Heartbeats and Raft messages.
+    Control {
+        /// `Hello::number` of the dialler, by which the records connection names this one.
+        number: u128,
+        records: Option<ConnectionId>,
+        /// Frames for the records connection, in order, until its handshake is complete.
+        queued: Vec<Vec<Bytes>>,
+    },
+    /// All frames that its control connection does not carry.
+    Records { control: ConnectionId },
+}
+
+#[derive(Debug)]
+pub(super) struct PeerConnection {
+    pub stage: Stage,
+    pub role: Role,
+    /// The dialler's address. None: this side dialled.
+    pub from: Option<SocketAddr>,
+    /// When the connection was made.
+    pub since: Ticks,
+    /// When bytes last arrived on it.
+    pub heard: Ticks,
+    pub inbound: Inbound,
+    pub outbound: Outbound,
+    /// False for a peer that runs a release without fragments.
+    uses_fragments: bool,
+    pub reassembly: Reassembly,
+    /// It has carried more than heartbeats since the last heartbeat was sent.
+    pub is_busy: bool,
+    pub round_trips: RoundTrips,
+    pub is_receiving: bool,
+    pub is_closing: bool,
+}
+
+impl PeerConnection {
+    pub fn new(stage: Stage, from: Option<SocketAddr>, now: Ticks) -> Self {
+        Self {
+            stage,
+            role: Role::Only,
+            from,
+            since: now,
+            heard: now,
+            inbound: Inbound::of_peer(GREETING_BYTES_MAX),
+            outbound: Outbound::default(),
+            uses_fragments: false,
+            reassembly: Reassembly::default(),
+            is_busy: false,
+            round_trips: RoundTrips::default(),
+            is_receiving: false,
+            is_closing: false,
+        }
+    }
+
+    /// Allows large frames, now that the peer has proven the secret.
+    pub fn authenticate(&mut self, purpose: Purpose) {
+        self.uses_fragments = purpose != Purpose::Legacy;
+        self.inbound.set_peer_max(match self.uses_fragments {
+            true => LINK_FRAME_BYTES_MAX,
+            false => FRAME_BYTES_MAX,
+        });
+    }
+
+    /// The node at the other end, while the connection is part of a link.
+    pub fn node(&self) -> Option<NodeId> {
+        match self.stage {
+            Stage::Up(node) if !self.is_closing => Some(node),
+            _ => None,
+        }
+    }
+
+    /// The other connection of the same link.
+    pub fn sibling(&self) -> Option<ConnectionId> {
+        match self.role {
+            Role::Only => None,
+            Role::Control { records, .. } => records,
+            Role::Records { control } => Some(control),
+        }
+    }
+
+    /// Queues one frame, in fragments if it is too large. Its pieces are not copied.
+    pub fn send(&mut self, id: ConnectionId, frame: Vec<Bytes>, now: Ticks, out: &mut Vec<Send>) {
+        let max = LINK_FRAME_BYTES_MAX.as_usize();
+        if !self.uses_fragments || length_of(&frame) <= max {
+            return self.outbound.send(id, with_length(frame), now, out);
+        }
+        let fragments = fragments::split(frame, max).into_iter();
+        let pieces = fragments.flat_map(with_length).collect();
+        self.outbound.send(id, pieces, now, out);
+    }
+}
+
+fn length_of(frame: &[Bytes]) -> usize {
+    frame.iter().map(Bytes::len).sum()
+}
+
+fn with_length(mut frame: Vec<Bytes>) -> Vec<Bytes> {
+    let length = length_of(&frame) as u32;
+    frame.insert(0, Bytes::copy_from_slice(&length.to_be_bytes()));
+    frame
+}

@@ -1,0 +1,79 @@
+//! Moves an accepted connection to the shard that its greeting names.
+//!
+//! The kernel gives a connection to any shard that listens on the port. That shard reads the
+//! greeting, and hands the socket and the greeting to the right one, which answers.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+
+use super::Peers;
+use super::connection::{PeerConnection, Stage};
+use crate::base::ShardId;
+use crate::runtime::{Actions, ConnectionId, DetachedSocket};
+use crate::shard::message::{Message, MigratingPeer};
+use crate::shard::turn::Turn;
+
+/// The connections that are leaving this shard, or arriving on it.
+#[derive(Debug, Default)]
+pub(super) struct Migrations {
+    to_detach: Vec<ConnectionId>,
+    to_attach: Vec<MigratingPeer>,
+    /// One entry for each socket that the driver is attaching to this shard, in order: the
+    /// dialler's address and greeting, or None for a client's socket.
+    attaching: VecDeque<Option<(Option<SocketAddr>, Bytes)>>,
+}
+
+impl Migrations {
+    /// Must run after the clients have added their sockets to `actions.attach`.
+    pub fn end_turn(&mut self, actions: &mut Actions<Message>) {
+        actions.detach.append(&mut self.to_detach);
+        self.attaching.extend(actions.attach.iter().map(|_| None));
+        for peer in self.to_attach.drain(..) {
+            actions.attach.push(peer.socket);
+            self.attaching.push_back(Some((peer.from, peer.greeting)));
+        }
+    }
+}
+
+impl Peers {
+    pub(super) fn migrate(&mut self, id: ConnectionId, to: ShardId, greeting: Bytes) {
+        self.set_stage(id, Stage::Migrating { to, greeting });
+        self.migrations.to_detach.push(id);
+    }
+
+    /// Sends a socket that the driver has detached to its shard.
+    pub fn detached(&mut self, id: ConnectionId, socket: DetachedSocket, turn: &mut Turn) {
+        if let Some(PeerConnection {
+            stage: Stage::Migrating { to, greeting },
+            from,
+            ..
+        }) = self.connections.remove(&id)
+        {
+            let peer = MigratingPeer {
+                socket,
+                from,
+                greeting,
+            };
+            turn.tell(to, Message::MigratePeer(Box::new(peer)));
+        }
+    }
+
+    /// Takes a connection that another shard has accepted for this one.
+    pub fn migrated(&mut self, peer: MigratingPeer) {
+        self.migrations.to_attach.push(peer);
+    }
+
+    /// Answers the greeting of a socket that the driver has attached. Must be called for every
+    /// attached socket; returns false if it is a client's.
+    pub fn attached(&mut self, id: ConnectionId, turn: &mut Turn) -> bool {
+        let Some((from, greeting)) = self.migrations.attaching.pop_front().flatten() else {
+            return false;
+        };
+        let connection = PeerConnection::new(Stage::Accepted, from, turn.now.ticks);
+        self.connections.insert(id, connection);
+        self.on_frame(id, greeting, turn);
+        true
+    }
+}
