@@ -3,6 +3,7 @@
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
+use crate::base::scale::scale_down;
 use crate::base::{ShardId, Span};
 use crate::groups::{OFFSETS_TOPIC, partition_of};
 use crate::runtime::sim::{DiskFaults, logged};
@@ -25,16 +26,24 @@ fn alter(cluster: &mut Cluster, node: usize, request: &IncrementalAlterConfigsRe
     );
 }
 
-/// Makes more changes than the quorum's leader keeps for a node that lags.
-fn outrun_the_log(cluster: &mut Cluster, node: usize) {
-    for round in 0..11 {
-        let value = (6_000 + round).to_string();
+/// Reconnects a node that is cut off, once it has missed more changes than the quorum's leader
+/// keeps.
+fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize) {
+    for value in 6_000..6_020 {
+        let value = value.to_string();
         let edits = [(HEARTBEAT, SET, Some(&*value))];
-        let one = |number| edit_of(GROUP, &format!("filler-{number}"), &edits).resources;
-        let resources = (0..1_000).flat_map(one).collect();
-        let request = IncrementalAlterConfigsRequest::default().with_resources(resources);
-        alter(cluster, node, &request);
+        alter(cluster, leader, &edit_of(GROUP, "filler", &edits));
     }
+    // The old links must not deliver the changes that they still hold.
+    cluster.net.reset(lagging, leader);
+
+    let lines = logged(|| {
+        cluster.net.heal();
+        cluster.until_whole();
+    });
+
+    let is_snapshot = |line: &String| line.contains("replaced by a snapshot");
+    assert!(lines.iter().any(is_snapshot), "{lines:?}");
 }
 
 /// Joins a new group with a subscription to one topic.
@@ -45,8 +54,23 @@ fn join(cluster: &mut Cluster, group: &str, topic: &str) -> ConsumerGroupHeartbe
     cluster.insist((0, group), &request, 1, |it| it.error_code)
 }
 
+/// Gives the topic `grown` three partitions, and deletes the topic `deleted`.
+fn grow_and_delete(cluster: &mut Cluster, node: usize) {
+    let more = CreatePartitionsTopic::default()
+        .with_name(name("grown"))
+        .with_count(3)
+        .with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![more]);
+    let grown = cluster.ask(node, &request.with_timeout_ms(10_000), 3);
+    assert_eq!(grown.results[0].error_code, 0);
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name("deleted")]);
+    let deleted = cluster.ask(node, &request.with_timeout_ms(10_000), 5);
+    assert_eq!(deleted.responses[0].error_code, 0);
+}
+
 #[test]
 fn a_snapshot_tells_coordinators_of_topics_and_configs() {
+    scale_down(Some(true));
     let mut cluster = Cluster::formed(4_621);
     let other = cluster.quorum_leader();
     let lagging = (other + 1) % NODES;
@@ -68,21 +92,9 @@ fn a_snapshot_tells_coordinators_of_topics_and_configs() {
         it.leader(other, OFFSETS_TOPIC, partition_of(&groups[0], 50)) != Some(lagging)
     });
     cluster.create_topic(other, "new", 2);
-    let more = CreatePartitionsTopic::default()
-        .with_name(name("grown"))
-        .with_count(3)
-        .with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![more]);
-    let grown = cluster.ask(other, &request.with_timeout_ms(10_000), 3);
-    let request = DeleteTopicsRequest::default().with_topic_names(vec![name("deleted")]);
-    let deleted = cluster.ask(other, &request.with_timeout_ms(10_000), 5);
-    assert_eq!(
-        (grown.results[0].error_code, deleted.responses[0].error_code),
-        (0, 0)
-    );
+    grow_and_delete(&mut cluster, other);
     alter(&mut cluster, other, &edit(DELETE, None));
-    outrun_the_log(&mut cluster, other);
-    cluster.net.heal();
+    reconnect_behind_the_log(&mut cluster, lagging, other);
     cluster.until("the node coordinates again", |it| {
         it.leader(lagging, "new", 0).is_some()
             && it.leader(lagging, OFFSETS_TOPIC, partition_of(&groups[0], 50)) == Some(lagging)
@@ -105,6 +117,7 @@ fn a_snapshot_tells_coordinators_of_topics_and_configs() {
             "{topic}"
         );
     }
+    scale_down(None);
 }
 
 #[test]
