@@ -297,7 +297,7 @@ pub const TOPIC_DEFAULTS: &[BrokerKey] = &[
         "min.insync.replicas",
         Int,
         "The replicas that must have a record before it is committed; never more than there are. \
-         Not set: 2 from three nodes on. Holds for topics that are created from then on.",
+         Not set: 2 from three nodes on. Holds for existing topics too.",
     )
     .default("1")
     .bounds(Between(1, INT_MAX))

@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use super::byte_count::{parse_bytes, parse_setting};
 use super::config::Config;
 use super::doctor::Doctor;
+use super::elect::Elect;
 use super::group::Group;
 use super::inspect::Inspect;
 use super::manual::Shell;
@@ -101,6 +102,11 @@ pub enum Cluster {
     /// Exits with 1 if replicas differ or are damaged, and with 75 if one could not be read.
     #[command(after_help = "Example:\n  thalweg cluster verify --topic orders --rate 100MiB")]
     Verify(Verify),
+    /// Give leaders to partitions whose complete replicas will not return (an unclean election).
+    ///
+    /// Without --execute this only tells what would be lost.
+    #[command(after_help = "Example:\n  thalweg cluster elect --topic orders")]
+    Elect(Elect),
     /// Begin the cluster anew with the data of one stopped node, as most others are lost for good.
     ///
     /// Without --execute this only tells what would be lost.

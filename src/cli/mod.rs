@@ -20,6 +20,7 @@ pub mod data_dir;
 pub mod demo;
 pub mod doctor;
 pub mod driver;
+pub mod elect;
 pub mod group;
 mod habits;
 pub mod inspect;
@@ -217,6 +218,7 @@ pub fn main() -> ExitCode {
         Command::Config(command) => config::run(&command),
         Command::Group(command) => group::run(&command),
         Command::Transaction(command) => transaction::run(&command),
+        Command::Cluster(Cluster::Elect(options)) => elect::run(&options),
         Command::Cluster(Cluster::Status { broker }) => status::run(&broker),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),

@@ -1,5 +1,5 @@
 //! `thalweg cluster recover`: the data of one node becomes the beginning of the cluster again, as
-//! most of the others have lost theirs.
+//! most of the others have lost theirs. Further survivors join it with their records.
 //!
 //! This tells what the node has, and with `--execute` leaves an order in its data directory. The
 //! next start carries it out, where it can be decided and written like any other change
@@ -31,6 +31,12 @@ pub struct Recover {
     /// The data directory of the node that is left; its broker must be stopped.
     #[arg(long, value_name = "DIR", value_parser = paths::parser())]
     pub data_dir: PathBuf,
+    /// Another node that still has its data, and will join with --join; may be given several times.
+    #[arg(long, value_name = "NODE_ID", conflicts_with = "join")]
+    pub survivor: Vec<u16>,
+    /// For a further survivor: join the recovered cluster of this id, and keep the records.
+    #[arg(long, value_name = "CLUSTER_ID", allow_hyphen_values = true)]
+    pub join: Option<String>,
     /// Do it. What only other nodes had stays lost.
     #[arg(long)]
     pub execute: bool,
@@ -43,20 +49,40 @@ pub struct Recover {
 pub fn run(options: &Recover) -> Result<u8, Failure> {
     let mut held = data_dir::hold(&options.data_dir)?;
     let known = read(&held)?;
-    let left = Left::of(&known, held.manifest.node);
+    let order = order(options, &known)?;
+    let left = Left::of(&known, held.manifest.node, &order.survivors);
     if options.execute {
         let mut manifest = held.manifest.clone();
-        manifest.recovery = Some(Recovery {
-            from: known.cluster_id().to_owned(),
-            to: random_id(),
-        });
+        manifest.recovery = Some(order.clone());
         held.rewrite(manifest)?;
     }
     match options.output {
-        Output::Text => say(left.told(options))?,
-        Output::Json => say(left.to_json(options.execute))?,
+        Output::Text if order.joins => say(left.joining(options, &order.to))?,
+        Output::Text => say(left.told(options, &order.to))?,
+        Output::Json => say(left.to_json(options.execute.then_some(&order.to)))?,
     }
     Ok(0)
+}
+
+/// Checks the flags against the node's metadata, and returns the order for its next start.
+fn order(options: &Recover, known: &Metadata) -> Result<Recovery, Failure> {
+    let survivors: Vec<NodeId> = options.survivor.iter().copied().map(NodeId).collect();
+    if let Some(unknown) = survivors.iter().find(|it| known.member(**it).is_none()) {
+        let message = format!("--survivor: the cluster has no node {}", unknown.0);
+        return Err(Failure::failed(message));
+    }
+    if options.join.as_deref() == Some(known.cluster_id()) {
+        return Err(Failure::failed(
+            "--join: this node belongs to that cluster already; name the new id that 'cluster \
+             recover --execute' printed on the first survivor",
+        ));
+    }
+    Ok(Recovery {
+        from: known.cluster_id().to_owned(),
+        to: options.join.clone().unwrap_or_else(random_id),
+        survivors,
+        joins: options.join.is_some(),
+    })
 }
 
 /// All that the node knows of its cluster. Nothing is written.
@@ -106,12 +132,14 @@ struct Left {
 }
 
 impl Left {
-    fn of(known: &Metadata, node: NodeId) -> Self {
+    /// A partition counts by the best replica of `node` and the further `survivors`.
+    fn of(known: &Metadata, node: NodeId, survivors: &[NodeId]) -> Self {
         let (mut whole, mut older, mut lost) = (0, Vec::new(), Vec::new());
         for topic in known.topics() {
             for place in topic.partitions() {
                 let name = || format!("{}-{}", topic.name, place.partition);
-                match known.remains(node, place) {
+                let further = survivors.iter().map(|it| known.remains(*it, place));
+                match further.fold(known.remains(node, place), Remains::min) {
                     Remains::All => whole += 1,
                     Remains::Older => older.push(name()),
                     Remains::Nothing => lost.push(name()),
@@ -130,7 +158,8 @@ impl Left {
         }
     }
 
-    fn to_json(&self, is_executed: bool) -> serde_json::Value {
+    /// `new_id`: that of the recovered cluster; None for a dry run.
+    fn to_json(&self, new_id: Option<&String>) -> serde_json::Value {
         json!({
             "cluster_id": self.cluster,
             "node": self.node.0,
@@ -139,11 +168,26 @@ impl Left {
             "in_sync": self.whole,
             "older": self.older,
             "lost": self.lost,
-            "executed": is_executed,
+            "executed": new_id.is_some(),
+            "new_cluster_id": new_id,
         })
     }
 
-    fn told(&self, options: &Recover) -> String {
+    fn joining(&self, options: &Recover, new_id: &str) -> String {
+        let (directory, node) = (options.data_dir.display(), self.node.0);
+        let next = match options.execute {
+            true => "Start it with --peers as before.",
+            false => "Nothing was changed: add --execute to go on.",
+        };
+        format!(
+            "{directory} has node {node} of cluster {}. It joins cluster {new_id} with its \
+             records, and discards its metadata: topics that the first survivor does not know are \
+             deleted.\n{next}",
+            self.cluster
+        )
+    }
+
+    fn told(&self, options: &Recover, new_id: &str) -> String {
         let directory = options.data_dir.display();
         let until = self.known_until.map(Timestamp::from_millisecond);
         let until = match until {
@@ -154,9 +198,18 @@ impl Left {
             "{directory} has node {} of cluster {}, and knows the others {until}. As it knows:\n",
             self.node.0, self.cluster
         );
-        text += &format!("  {} partitions were in sync here.\n", self.whole);
+        let flags = options
+            .survivor
+            .iter()
+            .map(|id| format!(" --survivor {id}"));
+        let flags: String = flags.collect();
+        let here = match flags.is_empty() {
+            true => "here",
+            false => "on the survivors",
+        };
+        text += &format!("  {} partitions were in sync {here}.\n", self.whole);
         text += &listed(
-            "were behind here, and lose their newest records",
+            &format!("were behind {here}, and lose their newest records"),
             &self.older,
         );
         text += &listed(
@@ -168,12 +221,15 @@ impl Left {
         text += &match options.execute {
             false => format!(
                 "Nothing was changed. If most of the other nodes' disks are lost for good, go on \
-                 with this one:\n  thalweg cluster recover --data-dir {directory} --execute"
+                 with this one:\n  thalweg cluster recover --data-dir {directory}{flags} \
+                 --execute"
             ),
-            true => "The next start of this node with --peers begins the cluster anew, under \
-                     another id. Start the others with empty data directories: they get everything \
-                     from it."
-                .to_owned(),
+            true => format!(
+                "The next start of this node with --peers begins the cluster anew, under another \
+                 id. Start the others with empty data directories: they get everything from it. A \
+                 node that still has its data keeps its records after:\n  thalweg cluster recover \
+                 --data-dir DIR --join {new_id} --execute"
+            ),
         };
         text
     }

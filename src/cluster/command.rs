@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::edit::ConfigEdit;
+use super::election::{FlushMark, LogReport};
 use super::members::{Findings, NodeFacts, Replicas};
 use super::replicas::{SetId, SetKind};
 use crate::base::{NodeId, ShardId, WallMs};
@@ -158,6 +159,32 @@ pub enum Command {
     /// Leaders are the first nodes of their sets again, where these are in sync. None: of all sets.
     PreferLeaders {
         of: Option<Vec<SetId>>,
+    },
+    /// How far a shard's journal is flushed, its last write group when the process `started`, and
+    /// where its logs end in sets that have no leader.
+    ReportLogs {
+        mark: FlushMark,
+        started: u64,
+        reports: Vec<LogReport>,
+    },
+    /// These sets wait no longer for eligible replicas that have not reported.
+    ElectReported {
+        overdue: Vec<SetId>,
+    },
+    /// An operator wants leaders for these partitions, even if committed records are lost.
+    ElectUnclean {
+        id: Uuid,
+        partitions: Vec<u32>,
+    },
+    /// A topic without a `min.insync.replicas` of its own gets that of the brokers. `configured`
+    /// holds unless a value was set at run time.
+    ApplyMinimum {
+        id: Uuid,
+        configured: u16,
+    },
+    /// Deletes those of these replica sets that have no partitions.
+    DeleteSets {
+        sets: Vec<SetId>,
     },
 }
 

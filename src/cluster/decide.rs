@@ -117,11 +117,31 @@ impl Metadata {
             | Command::ReplicateTopic { .. }
             | Command::AddReplicas { .. }
             | Command::PreferLeaders { .. } => self.decide_of_nodes(command),
+            Command::ReportLogs { .. }
+            | Command::ElectReported { .. }
+            | Command::ElectUnclean { .. } => self.decide_of_elections(command),
+            Command::ApplyMinimum { id, configured } => self.apply_minimum(*id, *configured),
+            Command::DeleteSets { sets } => self.delete_sets(sets),
         };
-        Ok(Change {
-            version: self.version() + 1,
-            kind: self.relieved(kind?),
-        })
+        let kind = self.relieved(kind?);
+        self.assert_sound(&kind);
+        let version = self.version() + 1;
+        Ok(Change { version, kind })
+    }
+
+    /// The same for elections without an ISR.
+    fn decide_of_elections(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+        match command {
+            Command::ReportLogs {
+                mark,
+                started,
+                reports,
+            } => self.report_logs(mark, *started, reports),
+            Command::ElectReported { overdue } => self.elect_reported(overdue),
+            Command::ElectUnclean { id, partitions } => self.elect_unclean(*id, partitions),
+            // `decide` has the others.
+            _ => Err(Refusal::Unchanged),
+        }
     }
 
     /// The same for configurations.
@@ -311,7 +331,7 @@ impl Metadata {
         topic.config = Arc::new(config);
         topic.overrides = configs.clone();
         let sets = match minimum {
-            Some(minimum) => self.ask_for(&mut topic, minimum)?,
+            Some(minimum) => self.change_minimum(&mut topic, |_| minimum)?,
             None => Vec::new(),
         };
         let topic = Arc::new(topic);

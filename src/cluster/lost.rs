@@ -16,9 +16,7 @@ impl Metadata {
     pub fn is_lost(&self, place: PartitionPlace) -> bool {
         match place.set {
             None => self.members.lost.contains(&place.shard),
-            Some(set) => self
-                .set(set)
-                .is_some_and(|set| set.in_sync.is_empty() && set.eligible.is_empty()),
+            Some(set) => self.set(set).is_some_and(|set| set.is_lost()),
         }
     }
 

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
+use super::election::FlushMark;
 use super::metadata::Metadata;
-use super::replicas::{ReplicaSet, SetId, SetKind};
+use super::replicas::{ReplicaSet, SetId};
+use super::replicate::REPAIR_LEVEL;
 use crate::base::{NodeId, ShardId, WallMs};
 use crate::log::LeaderEpoch;
 
@@ -66,6 +68,9 @@ pub struct Membership {
     /// Shards whose disks are new, and which had partitions that no other node has: see `lost`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<ShardId>,
+    /// How far journals are flushed. An older version ignores this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flushed: Vec<FlushMark>,
 }
 
 /// What is known of a node that enrolls, beside what it says of itself.
@@ -87,9 +92,9 @@ pub enum Replicas {
 }
 
 impl Metadata {
-    /// A process of `node` is here. Its acknowledged records are on its disk, so it is in sync
-    /// where it was; but it leads on in a new epoch only, or an offset could name different bytes
-    /// in one epoch.
+    /// Registers a process of `node`. After a restart it leads in a new epoch only, or one offset
+    /// and epoch could name different bytes. A replica on an empty disk loses its eligibility, and
+    /// any other must report its logs before it leads (`election`).
     ///
     /// # Errors
     /// `NodeLives` if another process of that node takes part, as far as is known.
@@ -117,16 +122,20 @@ impl Metadata {
             let before = known.and_then(|known| incarnation(known, shard));
             found.damaged.contains(&shard) || before != incarnation(facts, shard)
         };
+        let can_compare = self.level().min(facts.level) >= REPAIR_LEVEL;
         let sets = self.changed_sets(
-            |own| own == node || self.is_there(own),
+            |other| other == node || self.is_there(other),
             |set| {
-                // Where there is nothing, nothing is lost.
-                let is_used = self.set_load(set.id) > 0;
-                if is_used && set.nodes.contains(&node) && is_new(set.shard) {
+                // A set without partitions has nothing to lose.
+                let has_data = self.set_load(set.id) > 0 && set.nodes.contains(&node);
+                if has_data && is_new(set.shard) {
                     set.forget(node);
                 }
-                if is_restart && set.leader == Some(node) {
-                    set.leader = None;
+                if is_restart {
+                    set.note_restart(node, has_data);
+                }
+                if !can_compare {
+                    set.skip_comparison();
                 }
             },
         );
@@ -135,6 +144,7 @@ impl Metadata {
             sets,
             gone_at: None,
             lost: self.lost_with(node, facts),
+            flushed: Vec::new(),
         })))
     }
 
@@ -154,6 +164,7 @@ impl Metadata {
             sets,
             gone_at: Some(at),
             lost: Vec::new(),
+            flushed: Vec::new(),
         })))
     }
 
@@ -195,7 +206,7 @@ impl Metadata {
         Ok(membership(None, vec![changed]))
     }
 
-    /// The set's leader lacks what `by` knows to be committed. Another one leads, and fills it.
+    /// Replaces a leader that lacks records which `by` has and takes for committed.
     pub(super) fn distrust(
         &self,
         set: SetId,
@@ -209,9 +220,11 @@ impl Metadata {
             return Err(Refusal::NotAReplica { node: by });
         }
         let mut changed = ReplicaSet::clone(set);
-        changed.forget(leader);
+        self.disqualify(&mut changed, leader);
+        // The two have compared their logs.
+        changed.candidates.restarted.retain(|node| *node != by);
         if !changed.elect(self.next_epoch(), |node| self.is_there(node)) {
-            // Something is better than nothing.
+            // An incomplete leader is better than none.
             return Err(Refusal::NotAReplica { node: by });
         }
         changed.version += 1;
@@ -238,7 +251,7 @@ impl Metadata {
             return Ok(membership(None, vec![changed]));
         }
         match has_lost {
-            true if changed.may_lead(node) => changed.forget(node),
+            true if changed.may_lead(node) => self.disqualify(&mut changed, node),
             false if changed.is_in_sync(node) => changed.leave(node),
             _ => return Err(Refusal::Unchanged),
         }
@@ -246,178 +259,61 @@ impl Metadata {
         Ok(membership(None, vec![changed]))
     }
 
+    /// Takes the eligibility from a replica that was found to lack records.
+    fn disqualify(&self, set: &mut ReplicaSet, node: NodeId) {
+        match self.level() >= REPAIR_LEVEL {
+            true => set.suspect(node),
+            false => set.forget(node),
+        }
+    }
+
     /// Leadership goes back to the first node of each set that is led by another, where that node
     /// is in sync; of all sets, or of these.
     pub(super) fn prefer(&self, of: Option<&[SetId]>) -> Result<ChangeKind, Refusal> {
-        let sets = self.changed_sets(
-            |own| self.is_there(own),
-            |set| {
-                let first = set.nodes[0];
-                let is_meant = of.is_none_or(|of| of.contains(&set.id));
-                let is_fit = self.is_there(first) && !self.is_troubled(first, set.shard);
-                let may = set.is_in_sync(first) && is_fit;
-                if is_meant && may && set.leader != Some(first) {
-                    set.leader = None;
-                }
-            },
-        );
-        match sets.is_empty() {
-            true => Err(Refusal::Unchanged),
-            false => Ok(membership(None, sets)),
-        }
+        self.change_sets(|set| {
+            let first = set.nodes[0];
+            let is_meant = of.is_none_or(|of| of.contains(&set.id));
+            let is_fit = self.is_there(first) && !self.is_troubled(first, set.shard);
+            if is_meant && is_fit && set.is_in_sync(first) && set.leader != Some(first) {
+                set.leader = None;
+            }
+        })
     }
 
-    /// The sets that a topic needs and that are not there yet.
-    pub(super) fn prepare(
+    /// As `changed_sets`, for a command that changes no node.
+    pub(super) fn change_sets(
         &self,
-        replicas: &Replicas,
-        kind: &SetKind,
+        change: impl Fn(&mut ReplicaSet),
     ) -> Result<ChangeKind, Refusal> {
-        let wanted = match replicas {
-            Replicas::Factor(factor) => self.spread(*factor)?,
-            Replicas::Listed(lists) => self.listed(lists)?,
-        };
-        let epoch = self.next_epoch();
-        let mut sets: Vec<ReplicaSet> = Vec::new();
-        for (shard, nodes) in wanted {
-            let is_made = |set: &ReplicaSet| is_such(set, shard, &nodes, kind);
-            if !self.sets().any(|set| is_made(set)) && !sets.iter().any(is_made) {
-                let id = SetId(self.next_set + sets.len() as u32);
-                let mut set = ReplicaSet::new(id, shard, nodes, kind.clone(), epoch);
-                let absent = set.nodes.iter().filter(|node| !self.is_there(**node));
-                let absent: Vec<NodeId> = absent.copied().collect();
-                absent.into_iter().for_each(|node| set.forget(node));
-                if set.leader.is_none() {
-                    set.elect(epoch, |node| self.is_there(node));
-                }
-                sets.push(set);
-            }
-        }
+        let sets = self.changed_sets(|node| self.is_there(node), change);
         match sets.is_empty() {
             true => Err(Refusal::Unchanged),
             false => Ok(membership(None, sets)),
         }
     }
 
-    /// For each node and each shard that enough nodes have: a set that it leads. Followers are the
-    /// next nodes in turn.
-    fn spread(&self, factor: u16) -> Result<Vec<(ShardId, Vec<NodeId>)>, Refusal> {
-        let live: Vec<NodeId> = self
-            .nodes
-            .keys()
-            .copied()
-            .filter(|it| self.is_there(*it))
-            .collect();
-        let factor = usize::from(factor);
-        // One that is away gets its replicas when it comes back, as in Kafka.
-        let live = match factor <= live.len() {
-            true => live,
-            false => self.nodes.keys().copied().collect(),
-        };
-        if factor == 0 || factor > live.len() {
-            let (found, live) = (factor as u16, live.len() as u16);
-            return Err(Refusal::TooFewNodes { found, live });
-        }
-        let mut wanted = Vec::new();
-        let most = self
-            .nodes
-            .values()
-            .map(|shards| shards.len())
-            .max()
-            .unwrap_or(0);
-        for shard in (0..most as u16).map(ShardId) {
-            let has = |node: &&NodeId| self.nodes[*node].contains(&shard);
-            let nodes: Vec<NodeId> = live.iter().filter(has).copied().collect();
-            if nodes.len() < factor {
-                continue;
-            }
-            let from = |first: usize| (0..factor).map(move |step| first + step);
-            wanted.extend((0..nodes.len()).map(|first| {
-                let set = from(first).map(|place| nodes[place % nodes.len()]);
-                (shard, set.collect())
-            }));
-        }
-        Ok(wanted)
-    }
-
-    /// The same on nodes that were named: once on each shard that all of them have.
-    fn listed(&self, lists: &[Vec<NodeId>]) -> Result<Vec<(ShardId, Vec<NodeId>)>, Refusal> {
-        let mut wanted = Vec::new();
-        for nodes in lists {
-            let unknown = nodes.iter().find(|node| !self.nodes.contains_key(node));
-            if let Some(node) = unknown.copied() {
-                return Err(Refusal::NotAReplica { node });
-            }
-            let shared = nodes.iter().map(|node| self.nodes[node].len()).min();
-            let shards = (0..shared.unwrap_or(0) as u16).map(ShardId);
-            wanted.extend(shards.map(|shard| (shard, nodes.clone())));
-        }
-        Ok(wanted)
-    }
-
-    /// The replica sets that take `count` new partitions, in turn: first those whose preferred
-    /// leader leads least.
-    pub(super) fn sets_for(
-        &self,
-        count: u32,
-        replicas: &Replicas,
-        kind: &SetKind,
-    ) -> Result<Vec<Arc<ReplicaSet>>, Refusal> {
-        let mut led = BTreeMap::<(NodeId, ShardId), u32>::new();
-        for set in self.sets() {
-            *led.entry((set.nodes[0], set.shard)).or_default() += self.set_load(set.id);
-        }
-        let load = |set: &ReplicaSet| (led[&(set.nodes[0], set.shard)], set.id);
-        // A shard has links to those of its number only. Without one to every node, the leader of a
-        // partition could not ask every coordinator of transactions or share groups.
-        let is_linked = |shard| self.nodes.values().all(|shards| shards.contains(&shard));
-        let is_fit = |set: &&Arc<ReplicaSet>| {
-            set.kind == *kind && set.joining.is_none() && is_linked(set.shard)
-        };
-        let mut all: Vec<&Arc<ReplicaSet>> = self.sets().filter(is_fit).collect();
-        all.sort_by_key(|set| load(set));
-        let chosen: Vec<Arc<ReplicaSet>> = match replicas {
-            Replicas::Factor(factor) => {
-                let usable = |set: &&Arc<ReplicaSet>| {
-                    set.nodes.len() == usize::from(*factor) && set.leader == Some(set.nodes[0])
-                };
-                let found = all.into_iter().filter(usable).cloned();
-                found.take(count as usize).collect()
-            }
-            Replicas::Listed(lists) => {
-                let mut taken = BTreeMap::<SetId, u32>::new();
-                let choose = |nodes: &Vec<NodeId>| {
-                    let fit = all.iter().filter(|set| set.nodes == *nodes);
-                    let best = fit.min_by_key(|set| (taken.get(&set.id).copied(), load(set)));
-                    if let Some(best) = best {
-                        *taken.entry(best.id).or_default() += 1;
-                    }
-                    best.map(|set| Arc::clone(set))
-                };
-                lists.iter().map_while(choose).collect()
-            }
-        };
-        let is_short = matches!(replicas, Replicas::Listed(lists) if lists.len() != chosen.len());
-        match chosen.is_empty() || is_short {
-            true => Err(Refusal::UnknownShard { shard: None }),
-            false => Ok(chosen),
-        }
-    }
-
-    /// Sets that `change` alters or that lack a leader, with the leader that they get.
-    fn changed_sets(
+    /// Applies `change` to every set, and elects where a leader is missing. Returns the sets that
+    /// differ afterwards.
+    pub(super) fn changed_sets(
         &self,
         is_there: impl Fn(NodeId) -> bool,
         change: impl Fn(&mut ReplicaSet),
     ) -> Vec<ReplicaSet> {
         let epoch = self.next_epoch();
+        let can_compare = self.level() >= REPAIR_LEVEL;
         let mut sets = Vec::new();
         for before in self.sets() {
             let mut set = ReplicaSet::clone(before);
-            if self.set_load(set.id) == 0 {
-                set.begin_anew(&is_there);
+            let partitions = self.set_load(set.id);
+            if partitions == 0 {
+                set.reset_unused(&is_there);
             }
+            if !can_compare {
+                set.skip_comparison();
+            }
+            set.drop_stale_reports(partitions, &is_there);
             change(&mut set);
+            set.drop_stale_reports(partitions, &is_there);
             if set.leader.is_none() {
                 set.elect(epoch, &is_there);
             }
@@ -458,17 +354,13 @@ impl Metadata {
     }
 }
 
-/// True if a topic that asks for these replicas can have this set.
-fn is_such(set: &ReplicaSet, shard: ShardId, nodes: &[NodeId], kind: &SetKind) -> bool {
-    set.shard == shard && *set.nodes == *nodes && set.kind == *kind && set.joining.is_none()
-}
-
-fn membership(node: Option<(NodeId, NodeFacts)>, sets: Vec<ReplicaSet>) -> ChangeKind {
+pub(super) fn membership(node: Option<(NodeId, NodeFacts)>, sets: Vec<ReplicaSet>) -> ChangeKind {
     ChangeKind::Membership(Arc::new(Membership {
         node,
         sets,
         gone_at: None,
         lost: Vec::new(),
+        flushed: Vec::new(),
     }))
 }
 
@@ -481,6 +373,8 @@ pub(super) struct Members {
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost the partitions that it alone had.
     pub lost: BTreeSet<ShardId>,
+    /// The latest report of each journal.
+    pub flushed: BTreeMap<(NodeId, ShardId), FlushMark>,
 }
 
 impl Members {
@@ -493,15 +387,17 @@ impl Members {
                 sets: Vec::new(),
                 gone_at: self.gone.get(node).copied(),
                 lost: Vec::new(),
+                flushed: Vec::new(),
             })
             .collect();
-        if !self.sets.is_empty() || !self.lost.is_empty() {
+        if !self.sets.is_empty() || !self.lost.is_empty() || !self.flushed.is_empty() {
             let sets = self.sets.values();
             all.push(Membership {
                 node: None,
                 sets: sets.map(|set| ReplicaSet::clone(set)).collect(),
                 gone_at: None,
                 lost: self.lost.iter().copied().collect(),
+                flushed: self.flushed.values().copied().collect(),
             });
         }
         all

@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::random::Random;
-use crate::cluster::{Command, Placement, Topic, Uuid};
+use crate::cluster::{Command, Placement, SetKind, Topic, Uuid};
 use crate::log::Overrides;
 
 const A: NodeId = NodeId(1);

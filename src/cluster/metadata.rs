@@ -128,6 +128,9 @@ impl Metadata {
             };
         }
         self.members.lost.extend(&membership.lost);
+        for mark in &membership.flushed {
+            self.members.flushed.insert((mark.node, mark.shard), *mark);
+        }
         self.apply_sets(&membership.sets);
     }
 
@@ -135,7 +138,10 @@ impl Metadata {
         for set in sets {
             self.epochs_drawn = self.epochs_drawn.max(set.epoch);
             self.next_set = self.next_set.max(set.id.0 + 1);
-            self.members.sets.insert(set.id, Arc::new(set.clone()));
+            match set.is_tombstone() {
+                true => self.members.sets.remove(&set.id),
+                false => self.members.sets.insert(set.id, Arc::new(set.clone())),
+            };
         }
     }
 

@@ -8,8 +8,8 @@
 //! Shard 0 decides: `MetadataLog::propose` checks a command against everything decided so far and
 //! stages the `Change` that follows from it; when that is flushed, the change is given to every
 //! shard, which applies it to its own `Metadata`. Of several nodes the quorum's leader decides
-//! (`QuorumLog`), and who leads a partition after a failure is in `members` and `replicas`. Topics
-//! are shared between the copies. What is
+//! (`QuorumLog`). `members`, `replicas` and `election` decide who leads a partition after a
+//! failure, and `placement` where new partitions go. Topics are shared between the copies. What is
 //! logged is the change and not the command, so that a later version, which may decide otherwise,
 //! reads the same state from an old log.
 //!
@@ -20,6 +20,7 @@ pub mod command;
 pub mod change;
 pub mod decide;
 pub mod edit;
+pub mod election;
 pub mod growth;
 pub mod members;
 pub mod metadata;
@@ -29,15 +30,21 @@ pub mod quorum;
 pub mod quorum_log;
 pub mod recover;
 pub mod replicas;
+pub mod timeouts;
 pub mod topic;
 
 mod belonging;
 mod encode;
+mod invariants;
 mod lost;
+mod minimum;
 mod moving;
+mod placement;
 mod replay;
 mod replicate;
 mod snapshot;
+#[cfg(test)]
+mod test_world;
 mod troubled;
 
 pub use belonging::Belonging;
@@ -45,6 +52,7 @@ pub use change::{Change, ChangeKind, TopicChange};
 pub use command::{BrokerScope, Command, Placement};
 pub use decide::{PRODUCER_IDS_PER_BLOCK, Refusal};
 pub use edit::{ConfigEdit, Edit, edited};
+pub use election::{Candidates, FlushMark, LogEnd, LogReport, NoCandidate};
 pub use members::{Findings, ListenerAddress, Membership, NodeFacts, NodeState, Replicas};
 pub use metadata::Metadata;
 pub use metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};

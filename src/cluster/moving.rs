@@ -51,12 +51,12 @@ impl Metadata {
         })
     }
 
-    /// Partitions of a topic ask for this number of replicas from now on (`min.insync.replicas`),
-    /// as far as they have as many. That is a matter of their sets: returns those that they go to.
-    pub(super) fn ask_for(
+    /// Moves the partitions of a topic to sets with another `min.insync.replicas`, which `minimum`
+    /// gives for each present set. Returns the sets that they move to.
+    pub(super) fn change_minimum(
         &self,
         topic: &mut Topic,
-        minimum: u16,
+        minimum: impl Fn(&ReplicaSet) -> u16,
     ) -> Result<Vec<ReplicaSet>, Refusal> {
         let mut sets = Vec::new();
         let mut places: Vec<PartitionPlace> = topic.partitions().collect();
@@ -65,7 +65,7 @@ impl Metadata {
                 continue;
             };
             let kind = SetKind {
-                min_in_sync: minimum.clamp(1, before.nodes.len().max(1) as u16),
+                min_in_sync: before.clamped(minimum(before)),
                 ..before.kind.clone()
             };
             if before.kind != kind {
@@ -81,7 +81,7 @@ impl Metadata {
     }
 
     /// The replica set of a partition; for one that only the founding node has, as if it were one.
-    fn holders(&self, place: PartitionPlace) -> Option<ReplicaSet> {
+    pub(super) fn holders(&self, place: PartitionPlace) -> Option<ReplicaSet> {
         if let Some(id) = place.set {
             return self.set(id).map(|set| ReplicaSet::clone(set));
         }
@@ -113,9 +113,12 @@ impl Metadata {
 
     fn check_addition(&self, before: &ReplicaSet, nodes: &[NodeId]) -> Result<(), Refusal> {
         let refusal = |why: String| Err(Refusal::InvalidReplicas { why: why.into() });
-        if before.in_sync.is_empty() && before.eligible.is_empty() {
+        if before.is_lost() {
             let why = "no disk has its records any more: delete the topic, and create it anew";
             return refusal(why.to_owned());
+        }
+        if BTreeSet::from_iter(nodes).len() < nodes.len() {
+            return refusal("a broker is listed twice".to_owned());
         }
         let shard = before.shard;
         let has_shard = |node: &NodeId| self.nodes.get(node).is_some_and(|it| it.contains(&shard));
@@ -136,7 +139,9 @@ impl Metadata {
 
     /// A set in this state for partitions to enter: one that is in it already, or has none yet, or
     /// a new one. All of it is compared anew, as the partitions that enter are.
-    fn set_like(&self, wanted: ReplicaSet, sets: &mut Vec<ReplicaSet>) -> SetId {
+    pub(super) fn set_like(&self, mut wanted: ReplicaSet, sets: &mut Vec<ReplicaSet>) -> SetId {
+        // The reports are about the partitions of the former set.
+        wanted.candidates.logs.clear();
         let is_such = |set: &ReplicaSet| {
             set.shard == wanted.shard && set.nodes == wanted.nodes && set.kind == wanted.kind
         };
@@ -147,6 +152,8 @@ impl Metadata {
                 && set.joining == wanted.joining
                 && sorted(&set.in_sync) == sorted(&wanted.in_sync)
                 && sorted(&set.eligible) == sorted(&wanted.eligible)
+                && sorted(&set.candidates.restarted) == sorted(&wanted.candidates.restarted)
+                && sorted(&set.candidates.suspect) == sorted(&wanted.candidates.suspect)
         };
         if let Some(set) = sets.iter().find(|set| is_like(set)) {
             return set.id;
@@ -172,7 +179,7 @@ impl Metadata {
 
 /// `before` with more replicas, or with other rules.
 fn widened(before: ReplicaSet, nodes: &[NodeId], kind: &SetKind) -> ReplicaSet {
-    let min_in_sync = before.minimum();
+    let min_in_sync = before.minimum().min(kind.min_in_sync);
     let is_filled = |node: &&NodeId| {
         let joining = before.joining.as_ref();
         before.nodes.contains(node) && joining.is_none_or(|it| !it.nodes.contains(node))
@@ -188,9 +195,7 @@ fn widened(before: ReplicaSet, nodes: &[NodeId], kind: &SetKind) -> ReplicaSet {
         joining,
         ..before
     };
-    if set.has_minimum() {
-        set.eligible.clear();
-    }
+    set.expire_eligibility();
     set
 }
 

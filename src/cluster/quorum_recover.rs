@@ -35,7 +35,7 @@ impl QuorumLog {
         seed: u64,
     ) -> Result<Self, MetadataError> {
         let known = archive.metadata();
-        let kinds = known.recovered(own, &recovery.to, at);
+        let kinds = known.recovered(own, recovery, at);
         let version = known.version() + kinds.len() as u64;
         let (quorum, record) = Quorum::found(own, version);
         let mut log = Self::new(own, quorum, archive, seed);

@@ -1,8 +1,8 @@
-//! A cluster begins anew with what one node has, as the disks of the others are lost.
+//! Restarts a cluster from one node's metadata, after most nodes have lost their disks.
 //!
-//! An administrator decides that (`thalweg cluster recover`). The cluster gets another id: nodes
-//! that come back with what they had, and clients that knew them, are kept apart from it. The id
-//! changes last, so a start that breaks off before does all of it again.
+//! An administrator decides that (`thalweg cluster recover`). The cluster gets another id, which
+//! keeps out nodes that return with old metadata. The id changes last, so an interrupted start
+//! repeats all steps. Further survivors discard their metadata, and join with their records.
 
 use std::sync::Arc;
 
@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
+use super::election::{Candidates, FlushMark};
 use super::members::{Membership, NodeFacts, NodeState};
 use super::metadata::Metadata;
+use super::replicas::ReplicaSet;
 use super::topic::{PartitionPlace, Run, Topic};
 use crate::base::{NodeId, ShardId, WallMs, is_planted};
 use crate::journal::StreamId;
@@ -25,16 +27,22 @@ const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
 const STREAMS_SKIPPED: u64 = 1 << 30;
 
 /// An order for the next start, and without effect once the cluster has its new id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     /// The id of the cluster that is lost.
     pub from: String,
     /// That of the new one.
     pub to: String,
+    /// Other nodes that still have their records, and will join.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub survivors: Vec<NodeId>,
+    /// Another node restarts the cluster. This one joins it, and keeps only its records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub joins: bool,
 }
 
-/// What one node has of a partition, as far as it knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What one node has of a partition, as far as is known; the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Remains {
     /// It was in sync.
     All,
@@ -59,9 +67,10 @@ impl Metadata {
         }
     }
 
-    /// What is to be decided so that `own` can go on alone: all nodes are gone, and wherever it has
-    /// a replica only that one counts. It leads as soon as it has registered.
-    pub(super) fn recovered(&self, own: NodeId, id: &str, at: WallMs) -> Vec<ChangeKind> {
+    /// Returns the changes that let `own` go on: all nodes are fenced, and wherever a survivor has
+    /// a replica, only survivors may lead. They do so once they have registered.
+    pub(super) fn recovered(&self, own: NodeId, order: &Recovery, at: WallMs) -> Vec<ChangeKind> {
+        let survivors = [&[own][..], &order.survivors].concat();
         let gone = self.members.facts.iter().map(|(node, facts)| {
             let mut facts = NodeFacts::clone(facts);
             facts.state = NodeState::Gone;
@@ -73,19 +82,20 @@ impl Metadata {
             set.leader = None;
             set.version += 1;
             set.epoch = epoch;
-            if set.nodes.contains(&own) {
-                set.in_sync = vec![own];
-                set.eligible.clear();
-            }
+            set.restrict_to(&survivors);
             set
         });
         let mut sets = Some(sets.collect());
+        // A survivor may be a restored backup, and is still the best that is left.
+        let marks = self.members.flushed.values();
+        let mut marks: Vec<_> = marks.map(|mark| FlushMark { group: 0, ..*mark }).collect();
         let memberships = gone.map(|node| {
             ChangeKind::Membership(Arc::new(Membership {
                 node: Some(node),
                 sets: sets.take().unwrap_or_default(),
                 gone_at: Some(at),
                 lost: Vec::new(),
+                flushed: std::mem::take(&mut marks),
             }))
         });
         let mut changes: Vec<ChangeKind> = memberships.collect();
@@ -97,7 +107,7 @@ impl Metadata {
             changes.extend(self.skipped_streams());
         }
         changes.push(ChangeKind::ClusterNamed {
-            cluster_id: id.into(),
+            cluster_id: order.to.as_str().into(),
         });
         changes
     }
@@ -123,6 +133,27 @@ impl Metadata {
             topic: topic.clone(),
             what,
         })
+    }
+}
+
+impl ReplicaSet {
+    /// Lets only survivors lead, if any has a replica: those that were complete, or else all. If
+    /// that leaves several, they compare their logs.
+    fn restrict_to(&mut self, survivors: &[NodeId]) {
+        let mut best = self.nodes.clone();
+        best.retain(|node| survivors.contains(node));
+        if best.iter().any(|node| self.may_lead(*node)) {
+            best.retain(|node| self.may_lead(*node));
+        }
+        if best.is_empty() {
+            return;
+        }
+        self.candidates = Candidates::default();
+        (self.in_sync, self.eligible) = match best.len() {
+            1 => (best, Vec::new()),
+            _ => (Vec::new(), best),
+        };
+        self.candidates.restarted.clone_from(&self.eligible);
     }
 }
 
@@ -203,7 +234,11 @@ mod tests {
         let before = (known.epochs_drawn, known.next_producer_id);
         let streams = known.next_stream;
 
-        for kind in known.recovered(OWN, "new", WallMs(5)) {
+        let order = Recovery {
+            to: "new".to_owned(),
+            ..Recovery::default()
+        };
+        for kind in known.recovered(OWN, &order, WallMs(5)) {
             let version = known.version() + 1;
             known.apply_change(&Change { version, kind });
         }

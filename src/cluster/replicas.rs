@@ -7,11 +7,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::election::Candidates;
 use crate::base::{NodeId, ShardId, is_planted};
 use crate::log::LeaderEpoch;
 
 /// The topic configuration that gives `SetKind::min_in_sync`.
 pub const MINIMUM: &str = "min.insync.replicas";
+
+/// The shard of a tombstone. No node has it.
+const NO_SHARD: ShardId = ShardId(u16::MAX);
 
 /// Names a replica set. Never used again.
 #[derive(
@@ -56,6 +60,9 @@ pub struct ReplicaSet {
     /// committed, too. Empty while `in_sync` reaches the minimum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub eligible: Vec<NodeId>,
+    /// What an election needs to know while the ISR is empty.
+    #[serde(default, skip_serializing_if = "Candidates::is_empty")]
+    pub candidates: Candidates,
     /// Its partitions had fewer replicas before, and the others are being filled. None once all are
     /// in sync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,6 +86,7 @@ impl ReplicaSet {
             leader: nodes.first().copied(),
             in_sync: nodes.clone(),
             eligible: Vec::new(),
+            candidates: Candidates::default(),
             joining: None,
             nodes,
             kind,
@@ -112,13 +120,39 @@ impl ReplicaSet {
         self.is_in_sync(node) || self.eligible.contains(&node)
     }
 
-    /// The node is no longer waited for. If it led, `elect` is to follow.
+    /// True if no replica is known to have had the committed records.
+    pub fn is_lost(&self) -> bool {
+        self.in_sync.is_empty() && self.eligible.is_empty() && self.candidates.suspect.is_empty()
+    }
+
+    /// `minimum`, but at least one and at most the number of replicas, as in Kafka.
+    pub(super) fn clamped(&self, minimum: u16) -> u16 {
+        minimum.clamp(1, self.nodes.len().max(1) as u16)
+    }
+
+    /// The state that deletes this set. A version that cannot delete sets reads it as a set on a
+    /// shard and a node that do not exist, and never uses it. So a downgrade stays possible.
+    pub(super) fn tombstone(&self) -> Self {
+        let nowhere = vec![NodeId(u16::MAX)];
+        Self {
+            leader: None,
+            in_sync: Vec::new(),
+            version: self.version + 1,
+            ..Self::new(self.id, NO_SHARD, nowhere, self.kind.clone(), self.epoch)
+        }
+    }
+
+    pub(super) fn is_tombstone(&self) -> bool {
+        self.shard == NO_SHARD
+    }
+
+    /// Removes a replica from the ISR. If it was the leader, `elect` must follow.
     pub(super) fn leave(&mut self, node: NodeId) {
         self.leave_together(&[node]);
     }
 
-    /// The same of several at once: if the others are too few to commit anything, all of them have
-    /// all that is committed.
+    /// Removes several replicas from the ISR. If it falls below the minimum, all of them stay
+    /// eligible leaders (KIP-966).
     pub(super) fn leave_together(&mut self, nodes: &[NodeId]) {
         let is_gone = |node: &mut NodeId| nodes.contains(node);
         let gone: Vec<NodeId> = self.in_sync.extract_if(.., is_gone).collect();
@@ -130,54 +164,77 @@ impl ReplicaSet {
         }
     }
 
-    /// The node has lost what it held.
+    /// Removes a replica with an empty disk from the ISR and from all candidates.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.leave(node);
-        self.eligible.retain(|own| *own != node);
+        self.drop_candidate(node);
     }
 
-    /// The partitions that it had are gone: if their records were lost, the set may have others.
-    pub(super) fn begin_anew(&mut self, is_there: impl Fn(NodeId) -> bool) {
-        if self.in_sync.is_empty() && self.eligible.is_empty() {
+    /// Takes the eligibility from a replica that may lack committed records. It remains a last
+    /// resort, until records can be committed without it.
+    pub(super) fn suspect(&mut self, node: NodeId) {
+        if self.may_lead(node) {
+            self.forget(node);
+            if !self.has_minimum() {
+                self.candidates.suspect.push(node);
+            }
+        }
+    }
+
+    fn drop_candidate(&mut self, node: NodeId) {
+        self.eligible.retain(|other| *other != node);
+        self.candidates.restarted.retain(|other| *other != node);
+        self.candidates.suspect.retain(|other| *other != node);
+    }
+
+    /// Resets a set without partitions: whatever its replicas have lost, it can take new ones.
+    pub(super) fn reset_unused(&mut self, is_there: impl Fn(NodeId) -> bool) {
+        self.candidates = Candidates::default();
+        if self.is_lost() {
             let nodes = self.nodes.iter().copied();
             self.in_sync = nodes.filter(|node| is_there(*node)).collect();
             self.joining = None;
         }
     }
 
-    /// The node has all that is committed, and is waited for from now on.
+    /// Adds a replica that has all committed records to the ISR.
     pub(super) fn enter(&mut self, node: NodeId) {
-        self.eligible.retain(|own| *own != node);
+        self.drop_candidate(node);
         if !self.is_in_sync(node) {
             self.in_sync.push(node);
         }
         if self.is_whole() {
             self.joining = None;
         }
+        self.expire_eligibility();
+    }
+
+    /// Once the ISR reaches the minimum, records are committed without the other replicas.
+    pub(super) fn expire_eligibility(&mut self) {
         if self.has_minimum() {
             self.eligible.clear();
+            self.candidates = Candidates::default();
         }
     }
 
-    /// Gives the set a leader, if one that may lead is there: the first in the order of its nodes,
-    /// of those in sync before those that are merely eligible. False: there is none.
+    /// Elects the first running replica of the ISR, or else the first eligible one that has not
+    /// restarted. Other candidates must compare their logs first (`election`). Returns false if the
+    /// set stays without a leader.
     pub(super) fn elect(&mut self, epoch: LeaderEpoch, is_there: impl Fn(NodeId) -> bool) -> bool {
-        let first = |among: &[NodeId]| {
+        let first = |is_fit: &dyn Fn(&NodeId) -> bool| {
             let mut nodes = self.nodes.iter().copied();
-            nodes.find(|node| among.contains(node) && is_there(*node))
+            nodes.find(|node| is_fit(node) && is_there(*node))
         };
-        let fit = first(&self.in_sync).or_else(|| first(&self.eligible));
-        let stale = || first(&self.nodes).filter(|_| is_planted("stale ISR elected"));
-        let Some(leader) = fit.or_else(stale) else {
-            self.leader = None;
-            return false;
-        };
-        if !self.is_in_sync(leader) {
-            self.enter(leader);
+        let restarted = &self.candidates.restarted;
+        let leader = first(&|node| self.in_sync.contains(node))
+            .or_else(|| first(&|node| self.eligible.contains(node) && !restarted.contains(node)))
+            .or_else(|| self.compared_leader(&is_there))
+            .or_else(|| first(&|_| is_planted("stale ISR elected")));
+        match leader {
+            Some(leader) => self.install(leader, epoch),
+            None => self.leader = None,
         }
-        self.leader = Some(leader);
-        self.epoch = epoch;
-        true
+        leader.is_some()
     }
 }
 

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
 use super::decide::Refusal;
+use super::election::Candidates;
 use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
 use super::topic::Topic;
@@ -100,6 +101,7 @@ impl Metadata {
                 let set = Arc::make_mut(set);
                 set.in_sync = set.leader.into_iter().collect();
                 set.eligible.clear();
+                set.candidates = Candidates::default();
                 set.epoch = self.epochs_drawn;
                 set.version += 1;
             }

@@ -53,6 +53,12 @@ pub struct SegmentCheck {
 }
 
 impl Journal {
+    /// The last write group that the superblock knows to be durable. Right after `open` that is the
+    /// last one that earlier processes left, which a crash never takes below an earlier `flushed`.
+    pub fn superblock_flushed(&self) -> Sequence {
+        self.writer.superblock.flushed
+    }
+
     /// All segments, oldest first.
     pub fn segments(&self) -> Vec<SegmentFacts> {
         let open = self.writer.open_segment();

@@ -8,7 +8,7 @@ use super::leading::Phase;
 use super::replicator::{Replicator, Role, Seat, Wish};
 use crate::base::NodeId;
 use crate::base::scale::scaled;
-use crate::cluster::SetId;
+use crate::cluster::{Metadata, SetId};
 use crate::journal::{Sequence, StreamId};
 use crate::log::{History, LeaderEpoch, Offset, SetNumber};
 
@@ -26,6 +26,22 @@ impl Replicator {
         self.links.get(leader).is_some_and(|link| link.is_up)
     }
 
+    /// Forgets the sets that the metadata has deleted. They had no partitions.
+    pub(super) fn drop_deleted_sets(&mut self, metadata: &Metadata, seat: &mut Seat<'_>) {
+        self.next_set = metadata.next_set();
+        for (set, _) in self
+            .roles
+            .extract_if(.., |set, _| metadata.set(*set).is_none())
+        {
+            let number = SetNumber(set.0);
+            seat.partitions.lead_set(number, false);
+            seat.partitions.note_replicas(number, false, false);
+            for link in self.links.values_mut() {
+                link.sending.sets.remove(&set);
+            }
+        }
+    }
+
     pub(super) fn asked(
         &mut self,
         from: NodeId,
@@ -33,6 +49,10 @@ impl Replicator {
         seat: &mut Seat<'_>,
     ) -> Result<(), Trouble> {
         let known = self.epoch_of(set);
+        if known.is_none() && set < self.next_set {
+            // The set is deleted, and the leader does not know that yet.
+            return Ok(());
+        }
         if known.is_none_or(|known| known < epoch) {
             // The metadata will tell of it.
             return Err(Trouble::Later);

@@ -99,6 +99,8 @@ pub struct Replicator {
     /// Every node understands the frames of metadata level 8.
     pub(super) has_new_frames: bool,
     pub(super) roles: BTreeMap<SetId, Role>,
+    /// The id of the next new set: a lower one without a role here is deleted.
+    pub(super) next_set: SetId,
     /// Nodes that are about to stop: they enter no set.
     pub(super) leaving: BTreeSet<NodeId>,
     pub(super) links: BTreeMap<NodeId, Link>,
@@ -133,6 +135,7 @@ impl Replicator {
             version: 0,
             has_new_frames: false,
             roles: BTreeMap::new(),
+            next_set: SetId(0),
             leaving: BTreeSet::new(),
             links: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -211,6 +214,7 @@ impl Replicator {
         self.live = nodes.filter(|node| metadata.is_there(*node)).collect();
         self.throttle.on_metadata(metadata, self.own);
         self.note_resting(metadata);
+        self.drop_deleted_sets(metadata, seat);
         let mut refused = Vec::new();
         for set in metadata.sets() {
             if set.shard == self.shard && set.nodes.contains(&self.own) {

@@ -209,6 +209,13 @@ fn recovered(
     let Some(recovery) = recovery.filter(|order| order.from == known.cluster_id()) else {
         return Ok(log);
     };
+    if recovery.joins {
+        tracing::warn!(
+            ?recovery,
+            "this node joins the recovered cluster, as ordered"
+        );
+        return Ok(Err(MetadataLog::lost(journal)));
+    }
     tracing::warn!(?recovery, "this node begins the cluster anew, as ordered");
     let archive = match log {
         Ok(quorum) => quorum.into_archive(journal)?,

@@ -1,6 +1,6 @@
-//! What shard 0 does for the quorum: it finds one, and while its node leads it, looks after the
-//! others: takes new ones in, gives up those that are gone, and makes the replica sets that topics
-//! need.
+//! What shard 0 does for the quorum: it finds one, and acts as the controller while its node leads
+//! it. The controller admits new nodes, fences dead ones, ends overdue elections, and creates and
+//! deletes replica sets.
 //!
 //! A node that has lost the quorum may have been replaced: it turns producers away, and members
 //! of groups, who may reach the new leaders; its metadata names none. What is committed stays so,
@@ -12,11 +12,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::admin::InForce;
 use crate::admin::replicas::{Several, count};
 use crate::base::{NodeId, Now, Span, Ticks, is_planted};
 use crate::cluster::growth::{Follower, STEADY};
 use crate::cluster::quorum::Change as VoterChange;
-use crate::cluster::{Command, INTERNAL_TOPICS, Placement, QuorumLog, Replicas, Topic};
+use crate::cluster::timeouts::Timeouts;
+use crate::cluster::{
+    Command, INTERNAL_TOPICS, MINIMUM, NodeState, Placement, QuorumLog, Replicas, SetKind, Topic,
+};
 use crate::log::Overrides;
 
 use super::cluster::{JOINED, Nodes};
@@ -26,8 +30,9 @@ use super::metadata::controller::Controller;
 use super::metadata::quorum_seen::QuorumSeen;
 use super::peers::Peers;
 
-/// A node whose link is gone is given up after this, a silent one after the other.
+/// A node without a link is fenced after this time.
 const LOST_MAX: Span = Span::millis(300);
+/// A node with a silent link is fenced after this time.
 const SILENCE_MAX: Span = Span::millis(1_500);
 
 impl Shard {
@@ -155,10 +160,9 @@ impl Shard {
         self.owner.cut_off(is_cut_off, &mut self.turn.outbox);
     }
 
-    /// What the leader of the quorum does for the others.
+    /// Does the controller's periodic work, if this node leads the quorum.
     pub(super) fn tend_cluster(&mut self) {
         let now = self.turn.now;
-        let sets = self.usual_sets();
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
             return;
         };
@@ -174,26 +178,58 @@ impl Shard {
             }
             nodes.leads_since = None;
             nodes.growth.forget();
+            self.metadata.timeouts = Timeouts::default();
             return;
         }
         if !quorum.decides() {
             return;
         }
         change_voters(nodes, quorum, now.ticks);
+        let Some(fences) = fences(nodes, &mut self.metadata.timeouts, quorum, now) else {
+            // An election now could choose a node that is dead.
+            return;
+        };
         let mut is_busy = false;
-        for command in gone(nodes, quorum, now) {
+        for command in fences {
             // What this leader sees is worth nothing once another leads: so this is no proposal.
             is_busy |= quorum.decree(&command);
         }
-        if !is_busy && nodes.prepared != quorum.metadata().version() {
-            nodes.prepared = quorum.metadata().version();
-            let mut is_whole = true;
-            for command in &sets {
-                is_whole &= !quorum.decree(command);
-            }
-            if is_whole {
-                quorum.decree(&Command::PreferLeaders { of: None });
-            }
+        if !is_busy {
+            self.tend_sets();
+        }
+    }
+
+    /// The controller's work on replica sets. What follows from the metadata alone is done once per
+    /// version.
+    fn tend_sets(&mut self) {
+        let now = self.turn.now.ticks;
+        let Some(several) = self.several() else {
+            return;
+        };
+        let usual = usual_sets(several);
+        let minimum = InForce::fixed(&self.config.broker).number(MINIMUM);
+        let minimum = u16::try_from(minimum.unwrap_or(1)).unwrap_or(u16::MAX);
+        let mut commands = preparations(several, &usual);
+        commands.extend(self.lone_topics(several));
+        let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
+            return;
+        };
+        let Some(quorum) = controller.quorum() else {
+            return;
+        };
+        let known = quorum.metadata();
+        let election = self.metadata.timeouts.overdue_election(known, now);
+        let deletion = self.metadata.timeouts.sweep(known, &usual, now);
+        let is_new = std::mem::replace(&mut nodes.prepared, known.version()) != known.version();
+        if is_new {
+            commands.extend(known.minimum_changes(minimum));
+            // This also elects where a set without a leader waits for nothing any more.
+            commands.push(Command::PreferLeaders { of: None });
+        } else {
+            commands.clear();
+        }
+        for command in election.iter().chain(&deletion).chain(&commands) {
+            quorum.decree(command);
         }
     }
 
@@ -207,25 +243,6 @@ impl Shard {
         if let Some(quorum) = quorum.filter(|quorum| quorum.decides()) {
             change_voters(nodes, quorum, self.turn.now.ticks);
         }
-    }
-
-    /// Replica sets are there before most topics need them.
-    fn usual_sets(&self) -> Vec<Command> {
-        let Some(several) = self.several() else {
-            return Vec::new();
-        };
-        let mut commands = Vec::new();
-        for factor in 1..=count(&several.by_default(false)) {
-            for is_internal in [false, true] {
-                let (replicas, none) = (Replicas::Factor(factor), Overrides::new());
-                let placement = several.placement(replicas, &none, is_internal);
-                if let Placement::Replicated { replicas, kind } = placement {
-                    commands.push(Command::PrepareSets { replicas, kind });
-                }
-            }
-        }
-        commands.extend(self.lone_topics(several));
-        commands
     }
 
     /// A single node had these alone, and the cluster is whole now: without them no group would
@@ -259,8 +276,41 @@ impl Shard {
             factor,
             kind: kind.clone(),
         };
-        topics.filter(is_lone).map(command).collect()
+        let mut commands: Vec<Command> = topics.filter(is_lone).map(command).collect();
+        if !commands.is_empty() {
+            let replicas = Replicas::Factor(factor);
+            commands.insert(0, Command::PrepareSets { replicas, kind });
+        }
+        commands
     }
+}
+
+/// The replication factor and the kind of set of a topic with default settings, and of an internal
+/// one. These sets exist before a topic needs them, and are never deleted.
+fn usual_sets(several: Several<'_>) -> Vec<(u16, SetKind)> {
+    let usual = |is_internal| {
+        let replicas = several.by_default(is_internal);
+        match several.placement(replicas, &Overrides::new(), is_internal) {
+            Placement::Replicated { replicas, kind } => Some((count(&replicas), kind)),
+            Placement::Spread | Placement::Among(_) | Placement::Listed(_) => None,
+        }
+    };
+    [false, true].into_iter().filter_map(usual).collect()
+}
+
+/// Commands that create the usual sets. There are none while a node is missing: the sets without
+/// it would soon be useless, so they are made only for a topic that is created meanwhile.
+fn preparations(several: Several<'_>, usual: &[(u16, SetKind)]) -> Vec<Command> {
+    let known = several.known;
+    let is_complete = known.nodes().len() >= several.listed;
+    if !is_complete || !known.nodes().all(|(node, _)| known.is_there(node)) {
+        return Vec::new();
+    }
+    let command = |(factor, kind): &(u16, SetKind)| Command::PrepareSets {
+        replicas: Replicas::Factor(*factor),
+        kind: kind.clone(),
+    };
+    usual.iter().map(command).collect()
 }
 
 /// Takes nodes in that are there, and gives votes. One that has lost its disk has none before it
@@ -297,23 +347,33 @@ fn change_voters(nodes: &mut Nodes, quorum: &mut QuorumLog, now: Ticks) {
     }
 }
 
-/// Commands that give up processes which have ended or say nothing.
-fn gone(nodes: &mut Nodes, quorum: &QuorumLog, now: Now) -> Vec<Command> {
+/// Returns the commands that fence processes which have ended or are silent. None: they must wait
+/// until it is known whether other nodes have failed with them.
+fn fences(
+    nodes: &mut Nodes,
+    timeouts: &mut Timeouts,
+    quorum: &QuorumLog,
+    now: Now,
+) -> Option<Vec<Command>> {
     let (now, at) = (now.ticks, now.wall);
     let leads_since = *nodes.leads_since.get_or_insert(now);
     let own = nodes.peers.own();
     let mut all = Vec::new();
-    let mut give_up = |node, process| all.push((node, process));
+    let mut is_undecided = false;
     // A former process of this node.
-    let member = quorum.metadata().member(own);
+    let unfenced = |node| {
+        let member = quorum.metadata().member(node);
+        member.filter(|member| member.state != NodeState::Gone)
+    };
+    let member = unfenced(own);
     if let Some(member) = member.filter(|it| it.process != nodes.peers.config().process) {
-        give_up(own, member.process);
+        all.push((own, member.process));
     }
     for (node, contact) in nodes.peers.contacts() {
-        let Some(member) = quorum.metadata().member(node) else {
+        let Some(member) = unfenced(node) else {
             continue;
         };
-        // Who was never there may be about to come.
+        // A node that this process has never heard may be starting.
         let since = if contact.process == 0 {
             leads_since
         } else {
@@ -325,8 +385,15 @@ fn gone(nodes: &mut Nodes, quorum: &QuorumLog, now: Now) -> Vec<Command> {
             None => contact.has_lost(member.process) || silence >= LOST_MAX,
         };
         if is_gone {
-            give_up(node, member.process);
+            all.push((node, member.process));
+        } else {
+            let is_linked = contact.link.is_some() && contact.process == member.process;
+            is_undecided |= !is_linked || contact.is_silent(now);
         }
+    }
+    let must_wait = is_undecided && !all.is_empty();
+    if timeouts.delays_fencing(must_wait, now) {
+        return None;
     }
     let command = |(place, (node, process)): (usize, &(NodeId, u64))| Command::FenceNode {
         node: *node,
@@ -334,5 +401,5 @@ fn gone(nodes: &mut Nodes, quorum: &QuorumLog, now: Now) -> Vec<Command> {
         at,
         also: all[place + 1..].iter().map(|(node, _)| *node).collect(),
     };
-    all.iter().enumerate().map(command).collect()
+    Some(all.iter().enumerate().map(command).collect())
 }

@@ -2,7 +2,9 @@
 //! changes, and applied to the shard's partitions.
 
 use crate::base::ShardId;
-use crate::cluster::{Change, Command, Metadata, Placement, QuorumLog, Refusal};
+use crate::cluster::{
+    Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_LEVEL, Refusal,
+};
 use crate::groups::OFFSETS_TOPIC;
 use crate::log::{LeaderEpoch, LogError, SetNumber};
 use crate::shard::api::calls::Call;
@@ -30,6 +32,7 @@ impl Shard {
     pub(super) fn started(&mut self) {
         if let Some(config) = self.config.cluster.clone() {
             self.clients.listeners.is_for_nodes = true;
+            self.metadata.log_reports.started = self.owner.journal.superblock_flushed();
             self.peers_tick();
             if self.controller.is_some() {
                 return self.register_in_cluster(&config);
@@ -269,7 +272,55 @@ impl Shard {
         }
         // Groups of partitions that others lead are closed again.
         self.replicas_changed();
+        self.log_rollback();
+        self.report_logs();
         self.set_tick();
+    }
+
+    /// How far this shard's journal is flushed. None on a single node.
+    fn flush_mark(&self) -> Option<FlushMark> {
+        let cluster = self.config.cluster.as_ref()?;
+        Some(FlushMark {
+            node: self.config.node,
+            shard: self.id,
+            process: cluster.process,
+            journal: *cluster.journals.get(usize::from(self.id.0))?,
+            group: self.owner.journal.flushed().0,
+        })
+    }
+
+    fn log_rollback(&self) {
+        let started = self.metadata.log_reports.started.0;
+        let mark = self.flush_mark().zip(self.metadata.known());
+        if mark.is_some_and(|(mark, known)| known.is_rolled_back(&mark, started)) {
+            tracing::error!(
+                "shard {} has less on disk than it had flushed: the disk was rolled back, or \
+                 ignores flushes; its replicas lead only where no complete one is left",
+                self.id
+            );
+        }
+    }
+
+    /// The metadata has changed: proposes the reports about this shard's logs that are due.
+    pub(super) fn report_logs(&mut self) {
+        let (Some(mark), Some(known)) = (self.flush_mark(), &self.metadata.known) else {
+            return;
+        };
+        let is_settled = self.metadata.is_current && self.metadata.changes.begun.is_none();
+        if !is_settled || known.level() < REPAIR_LEVEL {
+            return;
+        }
+        let state = &mut self.metadata.log_reports;
+        let logs = (&self.owner.partitions, self.owner.journal.flushed());
+        let due = state.due((mark.node, mark.shard), known, logs, self.turn.now.ticks);
+        if let Some(reports) = due {
+            let command = Command::ReportLogs {
+                mark,
+                started: state.started.0,
+                reports,
+            };
+            self.propose(vec![command], Call::Detached);
+        }
     }
 
     /// Proposes commands to the controller. `proposed` gets the outcomes, for `call`.

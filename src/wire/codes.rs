@@ -20,6 +20,13 @@ pub const SHARDS_NEEDED: i32 = 10_004;
 /// it for debugging and for its replica verification tool.
 pub const DEBUGGING_REPLICA_ID: i32 = -2;
 
+/// A tagged field of our own in a partition of DescribeTopicPartitions that has no leader: the
+/// broker that an unclean election would choose, as an i32.
+pub const UNCLEAN_CANDIDATE: i32 = 10_010;
+
+/// The same in DescribeLogDirs: the log end offset of this broker's replica, as an i64.
+pub const LOG_END_OFFSET: i32 = 10_011;
+
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// One of Kafka's error codes, as replies carry them.

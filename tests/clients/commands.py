@@ -89,6 +89,8 @@ ADMIN = [
     ("config describe --topic stock --all --output json", ""),
     ("cluster verify --topic stock --rate 10MiB", ""),
     ("cluster verify --topic stock --output json", ""),
+    ("cluster elect", ""),
+    ("cluster elect --topic stock --partition 0 --execute --output json", ""),
     ("config describe --topic stock", ""),
     ("config set --topic stock retention.ms=50000 --output json", ""),
     ("topic alter stock --unset retention.ms --output json", ""),

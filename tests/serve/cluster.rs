@@ -296,3 +296,32 @@ fn the_last_disk_of_a_cluster_begins_it_anew_when_an_administrator_says_so() {
     nodes.produce(1_000, 2_000);
     nodes.check(2_000);
 }
+
+#[test]
+fn an_unclean_election_says_first_what_it_would_lose() {
+    let mut nodes = Nodes::start("unclean");
+    let create = "topic create orders --partitions 1 --replication-factor 2 \
+                  --config min.insync.replicas=1";
+    wait_for("the cluster", || nodes.run("cluster status", ""));
+    nodes.await_whole();
+    nodes.try_to(create, "").expect("it is created");
+    nodes.produce(0, 10);
+    // The first partition of a cluster is on its first two nodes.
+    nodes.kill(1);
+    nodes.produce(10, 20);
+    nodes.kill(0);
+    nodes.begin(1);
+
+    let elect = "cluster elect --topic orders";
+    let lossy = |told: &String| told.contains("loses any records from offset 10 on");
+    wait_for("a candidate", || nodes.run(elect, "").filter(lossy));
+    let status = nodes.try_to("cluster status", "").expect("it answers");
+    assert!(status.contains("thalweg cluster elect"), "{status}");
+    let executed = nodes.try_to(&format!("{elect} --execute"), "");
+    assert!(executed.as_ref().is_ok_and(lossy), "{executed:?}");
+    nodes.begin(0);
+
+    nodes.await_whole();
+    nodes.produce(10, 30);
+    nodes.check(30);
+}

@@ -91,6 +91,10 @@ impl Lacking {
         }
     }
 
+    pub fn has_leaderless(&self) -> bool {
+        !self.leaderless.0.is_empty()
+    }
+
     pub fn to_json(&self) -> Value {
         let alone = self.alone.iter();
         let alone = alone

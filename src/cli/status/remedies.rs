@@ -1,4 +1,4 @@
-//! What does not mend by itself, and what the operator can do about it.
+//! Faults that the cluster cannot repair by itself, and what the operator can do about them.
 
 use super::Status;
 
@@ -13,6 +13,13 @@ impl Status {
                     node.id
                 )?;
             }
+        }
+        if self.nodes.len() > 1 && !self.is_headless && self.named.has_leaderless() {
+            writeln!(
+                f,
+                "A partition gets a leader when a node with all of its records returns. If none \
+                 will, 'thalweg cluster elect' shows what an unclean election would lose."
+            )?;
         }
         let is_empty = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_empty);
         let empty = self.voters.iter().filter(is_empty).count();
@@ -33,6 +40,7 @@ impl Status {
 mod tests {
     use super::super::Node;
     use super::*;
+    use crate::wire::messages::metadata_response::MetadataResponsePartition;
 
     /// As node 1 sees it, which hears no leader of the metadata. 3 is down unless it is empty.
     fn told(empty: &[i32], shards_needed: Option<i16>) -> String {
@@ -63,6 +71,21 @@ mod tests {
             two.contains("stop node 1, and run 'thalweg cluster recover'"),
             "{two}"
         );
+    }
+
+    #[test]
+    fn an_unclean_election_is_named_only_while_a_partition_has_no_leader() {
+        let mut status = Status {
+            nodes: (1..=3).map(|id| (id, Node::default())).collect(),
+            ..Status::default()
+        };
+        let healthy = status.to_string();
+        let offline = MetadataResponsePartition::default().with_leader_id((-1).into());
+
+        status.named.add("t", 2, &offline);
+
+        assert!(!healthy.contains("cluster elect"), "{healthy}");
+        assert!(status.to_string().contains("cluster elect"), "{status}");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! follower gets first; `chance` draws many from seeds.
 
 mod chance;
+mod elections;
 mod filling;
 mod sets;
 mod stories;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::base::random::Random;
-use crate::base::{NodeId, ShardId, Span, WallMs};
+use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::{
     Command, Findings, Metadata, NodeFacts, NodeState, Placement, Refusal, Replicas, SetId,
     SetKind, Uuid,
@@ -202,6 +203,7 @@ impl Cluster {
             matches!(enrolled, Ok(()) | Err(Refusal::Unchanged)),
             "{enrolled:?}"
         );
+        self.elect_restarted();
     }
 
     fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
@@ -262,17 +264,6 @@ impl Cluster {
         for other in NODES.into_iter().filter(|other| *other != id) {
             self.unlink(id, other);
         }
-    }
-
-    /// The quorum goes on without a node, which may live.
-    fn give_up(&mut self, place: usize) {
-        let Node { id, process, .. } = self.nodes[place];
-        let _ = self.decide(&Command::FenceNode {
-            node: id,
-            process,
-            at: WallMs(1),
-            also: Vec::new(),
-        });
     }
 
     /// The power of a node fails, and the others soon see that it has ended.

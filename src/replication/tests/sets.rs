@@ -133,6 +133,7 @@ impl Cluster {
             sets: vec![set],
             gone_at: None,
             lost: Vec::new(),
+            flushed: Vec::new(),
         }));
         next.apply_change(&Change { version, kind });
         self.versions.push(next);

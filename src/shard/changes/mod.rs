@@ -62,6 +62,7 @@ impl Shard {
         }
         if let Some(version) = applied {
             self.replicas_changed();
+            self.report_logs();
             self.turn.tell(ShardId::ZERO, Message::Applied { version });
         }
     }

@@ -27,6 +27,7 @@ impl Shard {
         self.unload_superseded_coordinators(&before, &after);
         self.notify_of_topics(&before, &after);
         self.replicas_changed();
+        self.report_logs();
         true
     }
 

@@ -8,6 +8,7 @@
 //! Begin at `MetadataCopy`, then `Controller::propose`.
 
 pub mod controller;
+pub mod log_reports;
 pub mod quorum_seen;
 pub mod topic_configs;
 
@@ -15,10 +16,12 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::admin::InForce;
 use crate::base::{NodeId, ShardId, is_planted};
+use crate::cluster::timeouts::Timeouts;
 use crate::cluster::{Change, Metadata, PartitionPlace};
 use crate::log::LeaderEpoch;
 use crate::shard::config::ShardConfig;
 
+use log_reports::LogReports;
 use quorum_seen::QuorumSeen;
 use topic_configs::TopicConfigs;
 
@@ -39,6 +42,10 @@ pub struct MetadataCopy {
     pub failed: BTreeSet<ShardId>,
     /// Of several nodes.
     pub quorum: QuorumSeen,
+    /// What this shard has told the controller of a cluster about its logs.
+    pub log_reports: LogReports,
+    /// The controller's timeouts, while this node leads the quorum.
+    pub timeouts: Timeouts,
 }
 
 /// Changes that this shard has not applied whole.
@@ -65,6 +72,8 @@ impl MetadataCopy {
             topic_configs: TopicConfigs::new(InForce::fixed(&config.broker)),
             failed: BTreeSet::new(),
             quorum: QuorumSeen::default(),
+            log_reports: LogReports::default(),
+            timeouts: Timeouts::default(),
         }
     }
 

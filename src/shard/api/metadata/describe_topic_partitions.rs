@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::base::limits::DESCRIBED_PARTITIONS_MAX;
-use crate::cluster::{Topic, Uuid, check_topic_name};
+use crate::cluster::{PartitionPlace, Topic, Uuid, check_topic_name};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
+use crate::wire::codes::UNCLEAN_CANDIDATE;
 use crate::wire::messages::describe_topic_partitions_request::{Cursor as From, TopicRequest};
 use crate::wire::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -141,13 +142,28 @@ impl Shard {
                 .with_isr_nodes(ids(seen.in_sync))
                 .with_offline_replicas(ids(seen.offline))
                 .with_eligible_leader_replicas(Some(ids(seen.eligible)))
-                .with_last_known_elr(Some(Vec::new()));
+                .with_last_known_elr(Some(ids(seen.suspect)));
             match seen.leader {
-                -1 => response.with_error_code(ErrorCode::LeaderNotAvailable.code()),
+                -1 => self.without_leader(response, place),
                 _ => response,
             }
         });
         partitions.collect()
+    }
+
+    /// Adds the error, and the replica that an unclean election would choose.
+    fn without_leader(
+        &self,
+        mut response: DescribeTopicPartitionsResponsePartition,
+        place: PartitionPlace,
+    ) -> DescribeTopicPartitionsResponsePartition {
+        let known = self.metadata.known().filter(|_| self.nodes.is_some());
+        if let Some(node) = known.and_then(|known| known.unclean_candidate(place).ok()) {
+            let id = node.broker_id().to_be_bytes().to_vec();
+            let tags = &mut response.unknown_tagged_fields;
+            tags.insert(UNCLEAN_CANDIDATE, id.into());
+        }
+        response.with_error_code(ErrorCode::LeaderNotAvailable.code())
     }
 }
 

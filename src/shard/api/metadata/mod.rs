@@ -109,7 +109,7 @@ impl Shard {
             created,
             details,
         };
-        self.propose(commands, Call::Metadata(Box::new(call)));
+        self.propose_placed(commands, Call::Metadata(Box::new(call)));
     }
 
     /// The topics exist now, or could not be created.

@@ -17,6 +17,8 @@ pub struct Seen {
     pub in_sync: Vec<i32>,
     /// They may lead, though they are not in sync (KIP-966).
     pub eligible: Vec<i32>,
+    /// They were eligible, and may have lost records since (the last known ELR of KIP-966).
+    pub suspect: Vec<i32>,
     pub offline: Vec<i32>,
 }
 
@@ -221,7 +223,7 @@ fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen 
             in_sync: if leads { all.clone() } else { Vec::new() },
             offline: if is_there { Vec::new() } else { all.clone() },
             replicas: all,
-            eligible: Vec::new(),
+            ..Seen::default()
         };
     };
     let gone: Vec<NodeId> = (set.nodes.iter().copied())
@@ -233,6 +235,7 @@ fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen 
         replicas: ids(&set.nodes),
         in_sync: ids(&set.in_sync),
         eligible: ids(&set.eligible),
+        suspect: ids(&set.candidates.suspect),
         offline: ids(&gone),
     }
 }

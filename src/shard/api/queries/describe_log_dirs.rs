@@ -2,10 +2,11 @@
 
 use crate::base::limits::QUERIED_PARTITIONS_MAX;
 use crate::base::{ByteCount, ShardId};
-use crate::cluster::{Metadata, Topic};
+use crate::cluster::{Metadata, PartitionPlace, Topic};
 use crate::runtime::DiskSpace;
 use crate::shard::machine::Shard;
-use crate::shard::message::{PartitionQuery, QueryResult, RequestContext};
+use crate::shard::message::{PartitionQuery, Place, QueryPart, QueryResult, RequestContext};
+use crate::wire::codes::LOG_END_OFFSET;
 use crate::wire::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -16,6 +17,8 @@ use super::{QueryCall, QueryKind};
 
 /// From this version on the reply has total and free bytes of the file system.
 const SIZES_SINCE: i16 = 4;
+/// From this version on the reply has tagged fields.
+const TAGS_SINCE: i16 = 2;
 
 impl Shard {
     pub(in crate::shard::api) fn describe_log_dirs(
@@ -40,13 +43,32 @@ impl Shard {
         for (name, partitions) in topics {
             call.topic(name.clone());
             for index in partitions {
-                call.part(
-                    index,
-                    self.partition_query(&name, index, Ok(PartitionQuery::Facts)),
-                );
+                let query = PartitionQuery::Facts;
+                let part = match self.leaderless_replica(&name, index) {
+                    Some(found) => {
+                        let (place, stream) = (Place(0), found.stream);
+                        let part = QueryPart {
+                            place,
+                            stream,
+                            query,
+                        };
+                        Ok((found.shard, part))
+                    }
+                    None => self.partition_query(&name, index, Ok(query)),
+                };
+                call.part(index, part);
             }
         }
         self.query(call);
+    }
+
+    /// Finds a partition that has no leader and a replica on this node. Every replica describes
+    /// such a partition, so that an operator sees what an unclean election would keep.
+    fn leaderless_replica(&self, name: &TopicName, index: i32) -> Option<PartitionPlace> {
+        let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
+        let place = known.partition(name, u32::try_from(index).ok()?)?;
+        let is_leaderless = known.leader_of(place).is_none();
+        (is_leaderless && known.holds(self.config.node, place)).then_some(place)
     }
 
     /// Goes on with requests about all partitions, as far as the memory for them goes.
@@ -73,9 +95,15 @@ impl Shard {
             let Some(dir) = dirs.iter_mut().find(|dir| dir.has(owner)) else {
                 continue;
             };
-            let partition = DescribeLogDirsPartition::default()
+            let mut partition = DescribeLogDirsPartition::default()
                 .with_partition_index(index)
                 .with_partition_size(facts.bytes.0 as i64);
+            let replica = self.leaderless_replica(&call.topics[topic], index);
+            if version >= TAGS_SINCE && replica.is_some() {
+                let end = facts.end.0.to_be_bytes().to_vec();
+                let tags = &mut partition.unknown_tagged_fields;
+                tags.insert(LOG_END_OFFSET, end.into());
+            }
             dir.topics[topic].partitions.push(partition);
             dir.space = dir.space.or(space);
         }

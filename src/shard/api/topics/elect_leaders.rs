@@ -1,9 +1,12 @@
-//! ElectLeaders 0-2 (KIP-460). Of several nodes the first replica leads again anyway, as soon as it
-//! is in sync; who does not wait for that asks here.
+//! ElectLeaders 0-2 (KIP-460). A preferred election happens by itself as soon as the first replica
+//! is in sync; a request only hastens it. An unclean election happens on request only.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::{Command, Metadata, ReplicaSet, SetId, Topic};
+use crate::cluster::{
+    Command, Metadata, NoCandidate, PartitionPlace, REPAIR_LEVEL, ReplicaSet, Topic, Uuid,
+};
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
@@ -22,6 +25,8 @@ const ERROR_SINCE: i16 = 1;
 #[derive(Debug)]
 pub struct ElectLeadersCall {
     context: RequestContext,
+    kind: i8,
+    /// Partitions that wait for their election have no error in it yet.
     response: ElectLeadersResponse,
 }
 
@@ -37,26 +42,18 @@ impl Shard {
                 .into_iter()
                 .map(|one| (one.topic, one.partitions))
                 .collect(),
-            // For a request about all partitions Kafka reports only those that had an election.
-            None => {
-                let topics = self.metadata.known().into_iter().flat_map(Metadata::topics);
-                let name = |name: &str| TopicName(StrBytes::from_string(name.to_owned()));
-                topics
-                    .map(|topic| (name(&topic.name), Vec::new()))
-                    .collect::<Vec<_>>()
-            }
+            None => self.all_to_elect(kind),
         };
-        let mut wanted = Vec::new();
+        let mut wanted = BTreeMap::<Uuid, Vec<PartitionPlace>>::new();
         let results = topics.into_iter().map(|(topic, partitions)| {
             let found = self.topic_named(&topic);
             let results = partitions.into_iter().map(|index| {
-                let error = match self.why_no_election(&found, index, kind) {
-                    Ok(set) => {
-                        wanted.push(set);
-                        ApiError::code_only(ErrorCode::None)
-                    }
-                    Err(error) => error,
-                };
+                let checked = self.check_election(&found, index, kind);
+                if let (Ok(topic), Ok(place)) = (&found, &checked) {
+                    wanted.entry(topic.id).or_default().push(*place);
+                }
+                let error = checked.err();
+                let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
                 PartitionResult::default()
                     .with_partition_id(index)
                     .with_error_code(error.code.code())
@@ -72,29 +69,73 @@ impl Shard {
         if context.to.version >= ERROR_SINCE && !matches!(kind, PREFERRED | UNCLEAN) {
             response.error_code = ErrorCode::InvalidRequest.code();
         }
-        let call = ElectLeadersCall { context, response };
+        let call = ElectLeadersCall {
+            context,
+            kind,
+            response,
+        };
         if wanted.is_empty() {
             return self.answer_elect_leaders(call);
         }
-        let command = Command::PreferLeaders { of: Some(wanted) };
-        self.propose(vec![command], Call::ElectLeaders(Box::new(call)));
+        self.propose(commands(kind, wanted), Call::ElectLeaders(Box::new(call)));
     }
 
-    /// The quorum has decided. If it refuses, the leaders are what was asked for by now, or the
-    /// replicas are not in sync any more.
+    /// Lists the partitions of a request that names none. Kafka reports every topic then, with only
+    /// the partitions that needed an election.
+    fn all_to_elect(&self, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
+        let Some(known) = self.metadata.known() else {
+            return Vec::new();
+        };
+        let is_unclean = kind == UNCLEAN && self.nodes.is_some();
+        let listed = |topic: &Arc<Topic>| {
+            let places = topic.partitions().take_while(|_| is_unclean);
+            let leaderless = places.filter(|place| known.leader_of(*place).is_none());
+            let name = TopicName(StrBytes::from_string(topic.name.to_string()));
+            (name, leaderless.map(|it| it.partition as i32).collect())
+        };
+        known.topics().map(listed).collect()
+    }
+
+    /// The controller has decided. If it refuses a preferred election, the leaders are those that
+    /// were asked for by now, or the replicas have left the ISR.
     pub(in crate::shard) fn leaders_preferred(
         &mut self,
         mut call: ElectLeadersCall,
         outcomes: &[Outcome],
     ) {
-        let topics = call.response.replica_election_results.iter_mut();
-        let results = topics.flat_map(|topic| &mut topic.partition_result);
-        if outcomes.iter().any(Result::is_err) {
+        let is_refused = outcomes.iter().any(Result::is_err);
+        for topic in &mut call.response.replica_election_results {
+            let found = self.topic_named(&topic.topic);
+            let results = topic.partition_result.iter_mut();
             for result in results.filter(|result| result.error_code == 0) {
-                result.error_code = ErrorCode::ElectionNotNeeded.code();
+                let error = match call.kind {
+                    UNCLEAN => self.unclean_failure(&found, result.partition_id),
+                    _ => is_refused.then(|| ApiError::code_only(ErrorCode::ElectionNotNeeded)),
+                };
+                if let Some(error) = error {
+                    result.error_code = error.code.code();
+                    result.error_message = error.message;
+                }
             }
         }
         self.answer_elect_leaders(call);
+    }
+
+    /// Returns why a partition has no leader after its unclean election, if it has none.
+    fn unclean_failure(
+        &self,
+        topic: &Result<&Arc<Topic>, ApiError>,
+        index: i32,
+    ) -> Option<ApiError> {
+        match self.check_election(topic, index, UNCLEAN) {
+            Err(error) if error.code == ErrorCode::ElectionNotNeeded => None,
+            Err(error) => Some(error),
+            Ok(_) => {
+                let message = "the replicas have changed during the election: try again";
+                let code = ErrorCode::EligibleLeadersNotAvailable;
+                Some(ApiError::new(code, message))
+            }
+        }
     }
 
     fn answer_elect_leaders(&mut self, call: ElectLeadersCall) {
@@ -102,13 +143,13 @@ impl Shard {
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// The set of which a leader is to be elected, or why none is.
-    fn why_no_election(
+    /// Returns the partition if it is to have an election, or else why it is not.
+    fn check_election(
         &self,
         topic: &Result<&Arc<Topic>, ApiError>,
         index: i32,
         kind: i8,
-    ) -> Result<SetId, ApiError> {
+    ) -> Result<PartitionPlace, ApiError> {
         if !matches!(kind, PREFERRED | UNCLEAN) {
             let message = "unknown election type: preferred is 0, unclean is 1";
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
@@ -116,10 +157,13 @@ impl Shard {
         let found = topic.clone();
         let place = found.and_then(|topic| self.find_partition(topic, index))?;
         let known = self.metadata.known().filter(|_| self.nodes.is_some());
+        if let Some(known) = known.filter(|_| kind == UNCLEAN) {
+            return check_unclean(known, place).map(|()| place);
+        }
         if let Some(known) = known
             && let Some(set) = place.set.and_then(|set| known.set(set))
         {
-            return elected(known, set, kind);
+            return check_preferred(known, set).map(|()| place);
         }
         if known.is_some_and(|known| known.is_lost(place)) {
             let message = "the only disk that had the partition was lost";
@@ -142,25 +186,45 @@ impl Shard {
     }
 }
 
-/// Unclean elections lose what was acknowledged: there are none.
-fn elected(known: &Metadata, set: &ReplicaSet, kind: i8) -> Result<SetId, ApiError> {
-    let first = set.nodes[0];
-    let is_ready = set.is_in_sync(first) && known.is_there(first);
-    let (code, message) = match (kind, set.leader) {
-        (PREFERRED, leader) if leader == Some(first) => (
-            ErrorCode::ElectionNotNeeded,
-            "the preferred replica is the leader",
-        ),
-        (PREFERRED, _) if is_ready => return Ok(set.id),
-        (PREFERRED, _) => (
-            ErrorCode::PreferredLeaderNotAvailable,
-            "the preferred replica is not in sync",
-        ),
-        (_, Some(_)) => (ErrorCode::ElectionNotNeeded, "the partition has a leader"),
-        (_, None) => (
-            ErrorCode::EligibleLeadersNotAvailable,
-            "no replica that is there has everything that was acknowledged",
-        ),
+/// The commands that elect leaders of these partitions, which are listed by topic id.
+fn commands(kind: i8, wanted: BTreeMap<Uuid, Vec<PartitionPlace>>) -> Vec<Command> {
+    if kind == PREFERRED {
+        let sets = wanted.values().flatten().filter_map(|place| place.set);
+        let of = Some(sets.collect());
+        return vec![Command::PreferLeaders { of }];
+    }
+    let command = |(id, places): (Uuid, Vec<PartitionPlace>)| Command::ElectUnclean {
+        id,
+        partitions: places.iter().map(|place| place.partition).collect(),
     };
+    wanted.into_iter().map(command).collect()
+}
+
+fn check_preferred(known: &Metadata, set: &ReplicaSet) -> Result<(), ApiError> {
+    let first = set.nodes[0];
+    if set.leader == Some(first) {
+        let message = "the preferred replica is the leader";
+        return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
+    }
+    if !set.is_in_sync(first) || !known.is_there(first) {
+        let message = "the preferred replica is not in sync";
+        let code = ErrorCode::PreferredLeaderNotAvailable;
+        return Err(ApiError::new(code, message));
+    }
+    Ok(())
+}
+
+fn check_unclean(known: &Metadata, place: PartitionPlace) -> Result<(), ApiError> {
+    let message = match known.unclean_candidate(place) {
+        Err(NoCandidate::HasLeader) => {
+            let message = "the partition has a leader";
+            return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
+        }
+        Err(NoCandidate::AllOffline) => "no replica of the partition is running",
+        _ if known.level() < REPAIR_LEVEL => "some nodes run a version without unclean elections",
+        Err(NoCandidate::ReportMissing) => "the replicas are comparing their logs: try again",
+        Ok(_) => return Ok(()),
+    };
+    let code = ErrorCode::EligibleLeadersNotAvailable;
     Err(ApiError::new(code, message))
 }

@@ -345,7 +345,14 @@ fn one_disk_that_is_left_is_the_beginning_of_the_cluster_again() {
 
     cluster.kill(0);
     let to = "another".to_owned();
-    cluster.recovery = Some((0, Recovery { from: former, to }));
+    cluster.recovery = Some((
+        0,
+        Recovery {
+            from: former,
+            to,
+            ..Recovery::default()
+        },
+    ));
     cluster.boot(0);
 
     cluster.until_whole();

@@ -12,7 +12,9 @@
 mod chance;
 mod clients;
 mod compaction;
+mod controller;
 mod disks;
+mod elections;
 mod growth;
 mod handover;
 mod identity;

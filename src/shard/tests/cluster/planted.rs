@@ -154,7 +154,14 @@ fn a_cluster_begins_anew_with_a_node_whose_records_are_ahead_of_its_metadata() {
             cluster.wipe(node);
             *cluster.net.world(node).disk(ShardId(1)) = SimDisk::new(1, DiskFaults::NONE);
         }
-        cluster.recovery = Some((0, Recovery { from, to }));
+        cluster.recovery = Some((
+            0,
+            Recovery {
+                from,
+                to,
+                ..Recovery::default()
+            },
+        ));
         cluster.may_end.push(0);
         (0..NODES).for_each(|node| cluster.boot(node));
         cluster.until("it is whole, or has ended", |cluster| {

@@ -27,7 +27,8 @@ fn fetch_after_a_restart_below_the_minimum(end: fn(&mut Cluster, usize)) -> (i16
     (0..2).for_each(|node| end(&mut cluster, node));
     cluster.until("both have ended", |it| !it.is_up(0) && !it.is_up(1));
     (0..2).for_each(|node| cluster.boot(node));
-    cluster.pass(Span::seconds(5));
+    // The election waits 5 s for node 2, which is eligible.
+    cluster.pass(Span::seconds(10));
 
     let leader = cluster.leader(0, TOPIC, 0).expect("it has a leader");
     let response = cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 100, 1), 11);

@@ -1,0 +1,293 @@
+//! `thalweg cluster elect`: an unclean election for partitions that have no leader.
+//!
+//! Without `--execute` it only shows which replica would lead each partition, and from which offset
+//! on records would be lost. The election itself is Kafka's ElectLeaders of type UNCLEAN.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::arguments::{Broker, Output};
+use super::client::{Client, NEWEST, check, shown, text};
+use super::table::Table;
+use super::topic::{WAIT, ask_controller};
+use super::{Failure, say};
+use crate::wire::ErrorCode;
+use crate::wire::codes::{LOG_END_OFFSET, UNCLEAN_CANDIDATE};
+use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use crate::wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use crate::wire::messages::describe_topic_partitions_response as described;
+use crate::wire::messages::elect_leaders_request::TopicPartitions;
+use crate::wire::messages::{
+    BrokerId, DescribeLogDirsRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest,
+    TopicName,
+};
+
+/// `election_type` of ElectLeaders.
+const UNCLEAN: i8 = 1;
+/// Partitions per DescribeTopicPartitions response, Kafka's default limit.
+const PAGE_PARTITIONS: i32 = 2_000;
+
+/// Flags of `cluster elect`.
+#[derive(Args, Clone, Debug)]
+pub struct Elect {
+    /// Only partitions of this topic [default: all topics].
+    #[arg(long, value_name = "NAME")]
+    pub topic: Option<String>,
+    /// Only this partition of the topic.
+    #[arg(long, value_name = "N", requires = "topic")]
+    pub partition: Option<i32>,
+    /// Elect the leaders. Records that only other replicas have are lost for good.
+    #[arg(long)]
+    pub execute: bool,
+    #[command(flatten)]
+    pub broker: Broker,
+}
+
+/// A partition without a leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Offline {
+    topic: String,
+    partition: i32,
+    /// The broker that would lead. None: no replica can at present.
+    candidate: Option<i32>,
+    /// Where the candidate's log ends.
+    log_end: Option<i64>,
+    /// Brokers that have all acknowledged records.
+    eligible: Vec<i32>,
+    /// What the broker answered to the election; None before it.
+    outcome: Option<Result<(), String>>,
+}
+
+/// Shows the partitions without a leader, and elects if asked to. Returns 1 if a partition stays
+/// without a leader after `--execute`.
+pub fn run(options: &Elect) -> Result<u8, Failure> {
+    let mut client = Client::connect(&options.broker.bootstrap_server)?;
+    let mut offline = find_offline(&mut client, options)?;
+    let candidates: BTreeSet<i32> = offline.iter().filter_map(|it| it.candidate).collect();
+    for candidate in candidates {
+        read_log_ends(&mut client, candidate, &mut offline)?;
+    }
+    if options.execute && !offline.is_empty() {
+        elect(&options.broker, &mut offline)?;
+    }
+    match options.broker.output {
+        Output::Text => say(report(&offline, options.execute))?,
+        Output::Json => say(json!({
+            "executed": options.execute,
+            "partitions": offline.iter().map(Offline::to_json).collect::<Vec<_>>(),
+        }))?,
+    }
+    let has_failed = |it: &Offline| matches!(it.outcome, Some(Err(_)));
+    Ok(u8::from(offline.iter().any(has_failed)))
+}
+
+fn find_offline(client: &mut Client, options: &Elect) -> Result<Vec<Offline>, Failure> {
+    let topics = options.topic.iter();
+    let topics = topics.map(|name| TopicRequest::default().with_name(TopicName(text(name))));
+    let mut request = DescribeTopicPartitionsRequest::default()
+        .with_topics(topics.collect())
+        .with_response_partition_limit(PAGE_PARTITIONS);
+    let (mut offline, mut exists) = (Vec::new(), false);
+    loop {
+        let (_, reply) = client.call(&request)?;
+        for topic in &reply.topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            check(topic.error_code, None, &shown(name))?;
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let is_wanted = options.partition.is_none_or(|wanted| wanted == index);
+                exists |= is_wanted;
+                if is_wanted && partition.leader_id.0 < 0 {
+                    offline.push(Offline::of(name, partition));
+                }
+            }
+        }
+        let Some(next) = reply.next_cursor else { break };
+        let cursor = Cursor::default().with_topic_name(next.topic_name);
+        request.cursor = Some(cursor.with_partition_index(next.partition_index));
+    }
+    match (&options.topic, options.partition) {
+        (Some(topic), Some(index)) if !exists => Err(Failure::failed(format!(
+            "{} has no partition {index}",
+            shown(topic)
+        ))),
+        _ => Ok(offline),
+    }
+}
+
+/// Asks one broker where its logs end, of the partitions that it would lead.
+fn read_log_ends(client: &mut Client, broker: i32, offline: &mut [Offline]) -> Result<(), Failure> {
+    let topics = by_topic(offline.iter().filter(|it| it.candidate == Some(broker)));
+    let topics = topics.map(|(name, partitions)| {
+        DescribableLogDirTopic::default()
+            .with_topic(name)
+            .with_partitions(partitions)
+    });
+    let request = DescribeLogDirsRequest::default().with_topics(Some(topics.collect()));
+    let (_, reply) = client.connect_other(|_| broker)?.call(&request)?;
+    let mut ends = BTreeMap::new();
+    for topic in reply.results.iter().flat_map(|directory| &directory.topics) {
+        for partition in &topic.partitions {
+            let tag = partition.unknown_tagged_fields.get(&LOG_END_OFFSET);
+            if let Some(end) = tag.and_then(|bytes| bytes.first_chunk()) {
+                let key = (topic.name.to_string(), partition.partition_index);
+                ends.insert(key, i64::from_be_bytes(*end));
+            }
+        }
+    }
+    for one in offline.iter_mut().filter(|it| it.candidate == Some(broker)) {
+        one.log_end = ends.remove(&(one.topic.clone(), one.partition));
+    }
+    Ok(())
+}
+
+fn elect(broker: &Broker, offline: &mut [Offline]) -> Result<(), Failure> {
+    let topics = by_topic(offline.iter()).map(|(name, partitions)| {
+        TopicPartitions::default()
+            .with_topic(name)
+            .with_partitions(partitions)
+    });
+    let request = ElectLeadersRequest::default()
+        .with_election_type(UNCLEAN)
+        .with_topic_partitions(Some(topics.collect()))
+        .with_timeout_ms(WAIT.as_millis() as i32);
+    let reply = ask_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
+    check(reply.error_code, None, "the election")?;
+    let mut outcomes = BTreeMap::new();
+    for topic in &reply.replica_election_results {
+        for result in &topic.partition_result {
+            let outcome = match ErrorCode::from_i16(result.error_code) {
+                Some(ErrorCode::None | ErrorCode::ElectionNotNeeded) => Ok(()),
+                code => {
+                    let name = code.map_or("an unknown error", ErrorCode::name);
+                    Err(result.error_message.as_deref().unwrap_or(name).to_owned())
+                }
+            };
+            outcomes.insert((topic.topic.to_string(), result.partition_id), outcome);
+        }
+    }
+    for one in offline {
+        let outcome = outcomes.remove(&(one.topic.clone(), one.partition));
+        one.outcome = outcome.or_else(|| Some(Err("the broker gave no result".to_owned())));
+    }
+    Ok(())
+}
+
+fn by_topic<'a>(
+    partitions: impl Iterator<Item = &'a Offline>,
+) -> impl Iterator<Item = (TopicName, Vec<i32>)> {
+    let mut topics = BTreeMap::<&str, Vec<i32>>::new();
+    for one in partitions {
+        topics.entry(&one.topic).or_default().push(one.partition);
+    }
+    let named = |(name, partitions)| (TopicName(text(name)), partitions);
+    topics.into_iter().map(named)
+}
+
+fn report(offline: &[Offline], is_executed: bool) -> String {
+    if offline.is_empty() {
+        return "No election is needed: the partitions have leaders.".to_owned();
+    }
+    let mut table = Table::new(&["partition", "new leader", "complete on", "effect"]);
+    for one in offline {
+        let eligible: Vec<String> = one.eligible.iter().map(i32::to_string).collect();
+        table.row(vec![
+            format!("{}-{}", one.topic, one.partition),
+            one.candidate.map_or("none".to_owned(), |id| id.to_string()),
+            match eligible.is_empty() {
+                true => "no known node".to_owned(),
+                false => eligible.join(", "),
+            },
+            one.effect(),
+        ]);
+    }
+    let next = match is_executed {
+        true => "Other replicas truncate their logs to those of the new leaders when they return.",
+        false => {
+            "Nothing was changed. A node under 'complete on' brings its partitions back without a \
+             loss. If none will return, run this again with --execute."
+        }
+    };
+    format!("{table}\n{next}")
+}
+
+impl Offline {
+    fn of(topic: &str, partition: &described::DescribeTopicPartitionsResponsePartition) -> Self {
+        let tag = partition.unknown_tagged_fields.get(&UNCLEAN_CANDIDATE);
+        let candidate = tag.and_then(|bytes| bytes.first_chunk());
+        let eligible = partition.eligible_leader_replicas.iter().flatten();
+        let eligible = partition.isr_nodes.iter().chain(eligible);
+        Self {
+            topic: topic.to_owned(),
+            partition: partition.partition_index,
+            candidate: candidate.copied().map(i32::from_be_bytes),
+            eligible: eligible.map(|id: &BrokerId| id.0).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// True if the candidate may lack acknowledged records.
+    fn may_lose_records(&self) -> bool {
+        self.candidate
+            .is_some_and(|candidate| !self.eligible.contains(&candidate))
+    }
+
+    fn effect(&self) -> String {
+        match (&self.outcome, self.candidate, self.log_end) {
+            (Some(Err(why)), ..) => format!("not elected: {why}"),
+            (Some(Ok(())), None, _) => "elected".to_owned(),
+            (None, None, _) => "no replica can lead now".to_owned(),
+            _ if !self.may_lose_records() => "loses no acknowledged record".to_owned(),
+            (.., Some(end)) => format!("loses any records from offset {end} on"),
+            (.., None) => "loses the records that the new leader lacks".to_owned(),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "topic": self.topic,
+            "partition": self.partition,
+            "new_leader": self.candidate,
+            "log_end_offset": self.log_end,
+            "complete_on": self.eligible,
+            "may_lose_records": self.may_lose_records(),
+            "elected": self.outcome.as_ref().map(Result::is_ok),
+            "error": self.outcome.as_ref().and_then(|outcome| outcome.as_ref().err()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dry_run_names_the_new_leader_and_the_first_lost_offset() {
+        let offline = |partition, candidate, eligible: &[i32]| Offline {
+            topic: "t".to_owned(),
+            partition,
+            candidate,
+            log_end: Some(12),
+            eligible: eligible.to_vec(),
+            outcome: None,
+        };
+        let all = [
+            offline(0, Some(1000), &[2000]),
+            offline(1, Some(1000), &[1000, 2000]),
+            offline(2, None, &[]),
+        ];
+
+        let text = report(&all, false);
+
+        let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
+        assert!(
+            lines[1].ends_with("any records from offset 12 on"),
+            "{text}"
+        );
+        assert!(lines[2].ends_with("no acknowledged record"), "{text}");
+        assert!(lines[3].ends_with("no replica can lead now"), "{text}");
+        assert!(text.contains("Nothing was changed"), "{text}");
+    }
+}

@@ -1,0 +1,331 @@
+//! Leader election for a replica set whose ISR is empty.
+//!
+//! An eligible replica (KIP-966) had every committed record when it left the ISR. That still holds
+//! after a crash or a power cut, but not if its disk was rolled back to a snapshot or ignored
+//! flushes. Two checks keep such a replica from being elected over a complete one:
+//!
+//! 1. The metadata records how far each journal was flushed (`FlushMark`). A journal that
+//!    starts below that position was rolled back. Its replicas become *suspect*: they lead only if
+//!    no eligible replica is left.
+//! 2. That position lags. So eligible replicas that have restarted report where their logs end, and
+//!    the longest log wins. Any of them would be a correct choice with sound disks, so the
+//!    comparison cannot mistake a crash for a rollback.
+//!
+//! An unclean election, which only an operator starts, uses the same reports.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::change::ChangeKind;
+use super::decide::Refusal;
+use super::members::{Membership, NodeState};
+use super::metadata::Metadata;
+use super::replicas::{ReplicaSet, SetId};
+use super::replicate::REPAIR_LEVEL;
+use super::topic::{PartitionPlace, Topic};
+use crate::base::{NodeId, ShardId};
+use crate::log::{History, LeaderEpoch};
+
+/// What an election must know about replicas outside the ISR. Empty below `REPAIR_LEVEL`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Candidates {
+    /// Eligible replicas whose process has restarted since they left the ISR.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restarted: Vec<NodeId>,
+    /// Replicas that would be eligible, but may have lost committed records (Kafka's last known
+    /// ELR). Empty while the ISR reaches the minimum.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspect: Vec<NodeId>,
+    /// What running replicas have reported. Empty while the set has a leader.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub logs: Vec<(NodeId, LogEnd)>,
+}
+
+/// Where one replica's logs of a set end, over all of its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// How many partitions were counted: a report is stale once the set has another number.
+    pub partitions: u32,
+    /// The highest leader epoch that has records.
+    pub epoch: LeaderEpoch,
+    /// The sum of the log end offsets.
+    pub offsets: u64,
+}
+
+/// A replica's report about a set that has no leader in this epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReport {
+    pub set: SetId,
+    pub epoch: LeaderEpoch,
+    pub end: LogEnd,
+}
+
+/// How far one shard's journal is known to be flushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlushMark {
+    pub node: NodeId,
+    pub shard: ShardId,
+    /// The process that reported it.
+    pub process: u64,
+    /// The journal's incarnation.
+    pub journal: u64,
+    /// The number of the write group.
+    pub group: u64,
+}
+
+/// Why an unclean election cannot choose a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoCandidate {
+    HasLeader,
+    /// No replica is running.
+    AllOffline,
+    /// A running replica has not yet reported where its log ends.
+    ReportMissing,
+}
+
+impl Candidates {
+    pub fn is_empty(&self) -> bool {
+        self.restarted.is_empty() && self.suspect.is_empty() && self.logs.is_empty()
+    }
+
+    /// What this replica has reported.
+    pub fn log_of(&self, node: NodeId) -> Option<LogEnd> {
+        let found = self.logs.iter().find(|(reporter, _)| *reporter == node);
+        found.map(|(_, end)| *end)
+    }
+}
+
+impl LogEnd {
+    /// Sums up the logs of a set that has `partitions` partitions in the metadata.
+    pub fn of(partitions: u32, logs: &[History]) -> Self {
+        let epochs = logs.iter().filter_map(|log| log.epochs.last());
+        let ends = logs.iter().map(|log| log.end.0.unsigned_abs());
+        Self {
+            partitions,
+            epoch: epochs.map(|(epoch, _)| *epoch).max().unwrap_or_default(),
+            offsets: ends.fold(0, u64::saturating_add),
+        }
+    }
+
+    fn length(self) -> (LeaderEpoch, u64) {
+        (self.epoch, self.offsets)
+    }
+}
+
+impl ReplicaSet {
+    /// Chooses among restarted or suspect replicas, once all that could be better have reported.
+    pub(super) fn compared_leader(&self, is_live: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let pool = match self.eligible.is_empty() {
+            false => &self.eligible,
+            // A replica that left the ISR earlier may have more than a rolled-back one.
+            true if self.in_sync.is_empty() && !self.candidates.suspect.is_empty() => &self.nodes,
+            true => return None,
+        };
+        let leader = self.longest_log(pool).filter(|node| is_live(*node))?;
+        // Only with its report does a replica show whether its disk was rolled back.
+        let is_checked = self.candidates.log_of(leader).is_some();
+        (is_checked || self.nodes.len() == 1).then_some(leader)
+    }
+
+    /// The eligible replicas that have reported where their logs end.
+    pub(super) fn reported_eligible(&self) -> Vec<NodeId> {
+        let eligible = self.eligible.iter().copied();
+        eligible
+            .filter(|node| self.candidates.log_of(*node).is_some())
+            .collect()
+    }
+
+    /// The replica of `pool` with the longest log; None while a report is missing. Ties go to a
+    /// replica that was in the ISR last, then to the preferred one.
+    fn longest_log(&self, pool: &[NodeId]) -> Option<NodeId> {
+        if let [only] = pool {
+            return Some(*only);
+        }
+        let rank = |node: &NodeId| {
+            let length = self.candidates.log_of(*node)?.length();
+            let preference = self.nodes.iter().position(|replica| replica == node);
+            let was_in_sync = self.candidates.suspect.contains(node);
+            Some((length, was_in_sync, Reverse(preference), *node))
+        };
+        let ranks: Option<Vec<_>> = pool.iter().map(rank).collect();
+        ranks?.into_iter().max().map(|(.., node)| node)
+    }
+
+    /// Makes `leader` lead in `epoch`. Eligible replicas whose logs end at the same place enter the
+    /// ISR with it: they would otherwise lose their eligibility where one replica is the minimum.
+    pub(super) fn install(&mut self, leader: NodeId, epoch: LeaderEpoch) {
+        let end = self.candidates.log_of(leader);
+        let mut equals = self.reported_eligible();
+        equals.retain(|node| self.candidates.log_of(*node) == end);
+        for node in [leader].into_iter().chain(equals) {
+            if !self.is_in_sync(node) {
+                self.enter(node);
+            }
+        }
+        self.candidates.logs.clear();
+        self.leader = Some(leader);
+        self.epoch = epoch;
+    }
+
+    /// Notes that a replica runs in a new process, whose disk may hold less than the last one's.
+    pub(super) fn note_restart(&mut self, node: NodeId, has_data: bool) {
+        if self.leader == Some(node) {
+            self.leader = None;
+        }
+        let candidates = &mut self.candidates;
+        candidates.logs.retain(|(reporter, _)| *reporter != node);
+        if has_data && self.eligible.contains(&node) && !candidates.restarted.contains(&node) {
+            candidates.restarted.push(node);
+        }
+    }
+
+    /// Drops the reports of stopped replicas, and those about another number of partitions.
+    pub(super) fn drop_stale_reports(&mut self, partitions: u32, is_live: impl Fn(NodeId) -> bool) {
+        let logs = &mut self.candidates.logs;
+        logs.retain(|(node, end)| is_live(*node) && end.partitions == partitions);
+    }
+
+    /// Falls back to the rules of a version that cannot report its logs.
+    pub(super) fn skip_comparison(&mut self) {
+        let suspect = std::mem::take(&mut self.candidates).suspect;
+        if self.in_sync.is_empty() && self.eligible.is_empty() {
+            self.eligible = suspect;
+        }
+    }
+}
+
+impl Metadata {
+    /// Returns true if the journal of `mark`, whose process found `started` as its last write
+    /// group, has less than an earlier process had flushed.
+    pub fn is_rolled_back(&self, mark: &FlushMark, started: u64) -> bool {
+        let earlier = self.members.flushed.get(&(mark.node, mark.shard));
+        earlier.is_some_and(|earlier| {
+            let is_restart = earlier.process != mark.process && earlier.journal == mark.journal;
+            is_restart && started < earlier.group
+        })
+    }
+
+    /// Stores a shard's reports, and elects where they were the last ones missing. The first report
+    /// of a process shows whether its journal was rolled back.
+    pub(super) fn report_logs(
+        &self,
+        mark: &FlushMark,
+        started: u64,
+        reports: &[LogReport],
+    ) -> Result<ChangeKind, Refusal> {
+        self.check_level(REPAIR_LEVEL)?;
+        let node = mark.node;
+        let member = self.member(node).filter(|it| it.process == mark.process);
+        if member.is_none_or(|member| member.state != NodeState::Live) {
+            return Err(Refusal::NotAReplica { node });
+        }
+        let is_rolled_back = self.is_rolled_back(mark, started);
+        let change = |set: &mut ReplicaSet| {
+            if set.shard != mark.shard || !set.nodes.contains(&node) {
+                return;
+            }
+            if is_rolled_back && set.candidates.restarted.contains(&node) {
+                set.suspect(node);
+            }
+            let is_current = |it: &&LogReport| it.set == set.id && it.epoch == set.epoch;
+            if let Some(report) = reports.iter().find(is_current)
+                && set.leader.is_none()
+                && set.candidates.log_of(node).is_none()
+            {
+                set.candidates.logs.push((node, report.end));
+            }
+        };
+        let sets = self.changed_sets(|node| self.is_there(node), change);
+        if sets.is_empty() && self.members.flushed.get(&(node, mark.shard)) == Some(mark) {
+            return Err(Refusal::Unchanged);
+        }
+        Ok(ChangeKind::Membership(Arc::new(Membership {
+            node: None,
+            sets,
+            gone_at: None,
+            lost: Vec::new(),
+            flushed: vec![*mark],
+        })))
+    }
+
+    /// Stops waiting for the eligible replicas of `overdue` that have not reported. Also elects in
+    /// every other set that needs no comparison any more.
+    pub(super) fn elect_reported(&self, overdue: &[SetId]) -> Result<ChangeKind, Refusal> {
+        self.change_sets(|set| {
+            if set.leader.is_none()
+                && overdue.contains(&set.id)
+                && let Some(leader) = set.longest_log(&set.reported_eligible())
+            {
+                set.install(leader, self.next_epoch());
+            }
+        })
+    }
+
+    /// Returns the replica that an unclean election would make the partition's leader: the running
+    /// one with the longest log, an eligible one if there is any.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub fn unclean_candidate(&self, place: PartitionPlace) -> Result<NodeId, NoCandidate> {
+        let set = self.holders(place).ok_or(NoCandidate::AllOffline)?;
+        if set.leader.is_some() {
+            return Err(NoCandidate::HasLeader);
+        }
+        let mut pool = set.nodes.clone();
+        // A machine that has replaced another may lack the shard.
+        let has_shard = |node| {
+            self.nodes
+                .get(&node)
+                .is_some_and(|it| it.contains(&set.shard))
+        };
+        pool.retain(|node| self.is_there(*node) && has_shard(*node));
+        if pool.is_empty() {
+            return Err(NoCandidate::AllOffline);
+        }
+        if pool.iter().any(|node| set.may_lead(*node)) {
+            pool.retain(|node| set.may_lead(*node));
+        }
+        set.longest_log(&pool).ok_or(NoCandidate::ReportMissing)
+    }
+
+    /// Elects a leader for those of these partitions that have a candidate, even if committed
+    /// records are lost. They move to sets of their own, because other partitions of their sets
+    /// must go on waiting for a complete replica.
+    pub(super) fn elect_unclean(&self, id: Uuid, chosen: &[u32]) -> Result<ChangeKind, Refusal> {
+        self.check_level(REPAIR_LEVEL)?;
+        let mut topic = Topic::clone(self.known(id)?);
+        let mut places: Vec<PartitionPlace> = topic.partitions().collect();
+        let mut sets = Vec::new();
+        for partition in chosen {
+            let place = topic.partition(*partition).ok_or(Refusal::UnknownTopic)?;
+            let (Ok(leader), Some(mut set)) = (self.unclean_candidate(place), self.holders(place))
+            else {
+                continue;
+            };
+            if !set.may_lead(leader) {
+                // The leader's log defines what is committed now. A replica that stayed eligible
+                // would refuse to truncate to it.
+                set.in_sync.clear();
+                set.eligible.clear();
+                set.candidates = Candidates::default();
+            }
+            set.install(leader, self.next_epoch());
+            places[*partition as usize].set = Some(self.set_like(set, &mut sets));
+        }
+        if sets.is_empty() {
+            return Err(Refusal::Unchanged);
+        }
+        topic.place_anew(&places);
+        Ok(ChangeKind::Moved {
+            topic: Arc::new(topic),
+            sets: sets.into(),
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "election_tests.rs"]
+mod tests;

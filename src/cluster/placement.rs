@@ -1,0 +1,250 @@
+//! Which replica sets exist, and which of them take new partitions.
+//!
+//! The *layout* for a replication factor gives every shard of every node the same number of sets to
+//! lead and to follow. The sets of one leader have different followers, so that the load of a dead
+//! node spreads over several others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::change::ChangeKind;
+use super::decide::Refusal;
+use super::members::{Replicas, membership};
+use super::metadata::Metadata;
+use super::replicas::{ReplicaSet, SetId, SetKind};
+use super::replicate::REPAIR_LEVEL;
+use crate::base::{NodeId, ShardId};
+
+/// The partitions that a node leads fail over to this many nodes at least, if there are as many.
+/// More would cost more sets, and each set costs a metadata change when a node returns.
+const SUCCESSORS_MIN: usize = 4;
+
+/// A shard and the replicas on it, the preferred leader first.
+type Assignment = (ShardId, Vec<NodeId>);
+
+impl Metadata {
+    /// Creates the sets that a topic needs and that do not exist yet.
+    pub(super) fn prepare(
+        &self,
+        replicas: &Replicas,
+        kind: &SetKind,
+    ) -> Result<ChangeKind, Refusal> {
+        let wanted = match replicas {
+            Replicas::Factor(factor) => self.current_layout(*factor)?,
+            Replicas::Listed(lists) => self.listed(lists)?,
+        };
+        let existing = self.sets_of_kind(kind);
+        let mut existing: BTreeSet<_> = existing.map(|set| (set.shard, &set.nodes)).collect();
+        let epoch = self.next_epoch();
+        let mut sets: Vec<ReplicaSet> = Vec::new();
+        for (shard, nodes) in &wanted {
+            if !existing.insert((*shard, nodes)) {
+                continue;
+            }
+            let id = SetId(self.next_set + sets.len() as u32);
+            let mut set = ReplicaSet::new(id, *shard, nodes.clone(), kind.clone(), epoch);
+            let absent = nodes.iter().filter(|node| !self.is_there(**node));
+            absent.for_each(|node| set.forget(*node));
+            if set.leader.is_none() {
+                set.elect(epoch, |node| self.is_there(node));
+            }
+            sets.push(set);
+        }
+        match sets.is_empty() {
+            true => Err(Refusal::Unchanged),
+            false => Ok(membership(None, sets)),
+        }
+    }
+
+    /// Returns the sets without partitions, except for the layouts over all nodes of `usual`, which
+    /// are replication factors and kinds.
+    pub fn unused_sets(&self, usual: &[(u16, SetKind)]) -> BTreeSet<SetId> {
+        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let unused = self.sets().filter(|set| self.set_load(set.id) == 0);
+        let mut unused: BTreeSet<SetId> = unused.map(|set| set.id).collect();
+        for (factor, kind) in usual {
+            let mut layout = BTreeSet::from_iter(self.layout(&nodes, usize::from(*factor)));
+            let mut sets: Vec<&Arc<ReplicaSet>> = self.sets_of_kind(kind).collect();
+            // Of several sets with one assignment, a set in use makes the others needless.
+            sets.sort_by_key(|set| self.set_load(set.id) == 0);
+            for set in sets {
+                if layout.remove(&(set.shard, set.nodes.clone())) {
+                    unused.remove(&set.id);
+                }
+            }
+        }
+        unused
+    }
+
+    /// Deletes those of these sets that have no partitions.
+    pub(super) fn delete_sets(&self, ids: &[SetId]) -> Result<ChangeKind, Refusal> {
+        self.check_level(REPAIR_LEVEL)?;
+        let unused = BTreeSet::from_iter(ids.iter().filter(|id| self.set_load(**id) == 0));
+        let sets = unused.into_iter().filter_map(|id| self.set(*id));
+        let tombstones: Vec<ReplicaSet> = sets.map(|set| set.tombstone()).collect();
+        match tombstones.is_empty() {
+            true => Err(Refusal::Unchanged),
+            false => Ok(membership(None, tombstones)),
+        }
+    }
+
+    /// The id of the next new set. A lower id that names no set is that of a deleted one.
+    pub fn next_set(&self) -> SetId {
+        SetId(self.next_set)
+    }
+
+    /// Chooses the replica sets that take `count` new partitions, in turn.
+    pub(super) fn sets_for(
+        &self,
+        count: u32,
+        replicas: &Replicas,
+        kind: &SetKind,
+    ) -> Result<Vec<Arc<ReplicaSet>>, Refusal> {
+        let mut led = BTreeMap::<(NodeId, ShardId), u32>::new();
+        for set in self.sets() {
+            *led.entry((set.nodes[0], set.shard)).or_default() += self.set_load(set.id);
+        }
+        let led = |set: &ReplicaSet| led[&(set.nodes[0], set.shard)];
+        let sets = self.sets_of_kind(kind);
+        let sets: Vec<&Arc<ReplicaSet>> = sets.filter(|set| self.is_linked(set.shard)).collect();
+        let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
+            Replicas::Factor(factor) => {
+                let turns = self.in_turn(self.usable(sets, *factor), led);
+                Some(turns.into_iter().take(count as usize).cloned().collect())
+            }
+            Replicas::Listed(lists) => {
+                let mut taken = BTreeMap::<SetId, u32>::new();
+                let choose = |nodes: &Vec<NodeId>| {
+                    let fit = sets.iter().filter(|set| set.nodes == *nodes);
+                    let best = fit.min_by_key(|set| {
+                        (set.leader.is_none(), taken.get(&set.id).copied(), led(set))
+                    })?;
+                    *taken.entry(best.id).or_default() += 1;
+                    Some(Arc::clone(best))
+                };
+                lists.iter().map(choose).collect()
+            }
+        };
+        let chosen = chosen.filter(|chosen| !chosen.is_empty());
+        chosen.ok_or(Refusal::UnknownShard { shard: None })
+    }
+
+    /// Keeps the sets that can take partitions of this factor now, one per assignment. Sets outside
+    /// the layout, such as those made while a node was away, would skew the placement. They count
+    /// only if the layout is incomplete: a proposer of an older version prepares other sets.
+    fn usable<'a>(&self, sets: Vec<&'a Arc<ReplicaSet>>, factor: u16) -> Vec<&'a Arc<ReplicaSet>> {
+        let mut by_assignment = BTreeMap::<Assignment, Option<&Arc<ReplicaSet>>>::new();
+        for set in sets {
+            let first = set.nodes[0];
+            let will_lead = self.is_there(first) && !self.is_troubled(first, set.shard);
+            let is_led = set.leader.is_some_and(|node| node == first || will_lead);
+            if set.nodes.len() == usize::from(factor) {
+                let best = by_assignment.entry((set.shard, set.nodes.clone()));
+                let best = best.or_default();
+                if is_led && best.is_none_or(|best| best.in_sync.len() < set.in_sync.len()) {
+                    *best = Some(set);
+                }
+            }
+        }
+        let mut layout = self.current_layout(factor).unwrap_or_default();
+        layout.retain(|(shard, _)| self.is_linked(*shard));
+        let of_layout = layout.iter().map(|it| by_assignment.get(it).copied());
+        let of_layout: Option<Vec<_>> = of_layout.collect();
+        let of_layout: Vec<_> = of_layout.into_iter().flatten().flatten().collect();
+        match of_layout.is_empty() {
+            true => by_assignment.into_values().flatten().collect(),
+            false => of_layout,
+        }
+    }
+
+    /// Orders sets in rounds. Each round has one set of every preferred leader, beginning with the
+    /// leader that has the fewest partitions, and with its emptiest set.
+    fn in_turn<'a>(
+        &self,
+        mut sets: Vec<&'a Arc<ReplicaSet>>,
+        led: impl Fn(&ReplicaSet) -> u32,
+    ) -> Vec<&'a Arc<ReplicaSet>> {
+        let leader = |set: &ReplicaSet| (set.shard, set.nodes[0]);
+        sets.sort_by_key(|set| (led(set), leader(set), self.set_load(set.id), set.id));
+        let leaders: Vec<_> = sets.chunk_by(|a, b| leader(a) == leader(b)).collect();
+        let rounds = leaders.iter().map(|sets| sets.len()).max().unwrap_or(0);
+        let round = |round: usize| leaders.iter().map(move |sets| sets[round % sets.len()]);
+        (0..rounds).flat_map(round).collect()
+    }
+
+    fn sets_of_kind<'a>(&'a self, kind: &'a SetKind) -> impl Iterator<Item = &'a Arc<ReplicaSet>> {
+        self.sets()
+            .filter(move |set| set.kind == *kind && set.joining.is_none())
+    }
+
+    /// True if every node has this shard. A shard has links only to shards of its number, and the
+    /// leader of a partition must reach every coordinator of transactions and share groups.
+    fn is_linked(&self, shard: ShardId) -> bool {
+        self.nodes.values().all(|shards| shards.contains(&shard))
+    }
+
+    /// The layout over the running nodes. If they are too few it covers all nodes, and an absent
+    /// node gets its replicas when it returns, as in Kafka.
+    fn current_layout(&self, factor: u16) -> Result<Vec<Assignment>, Refusal> {
+        let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        if factor == 0 || usize::from(factor) > nodes.len() {
+            let (found, live) = (factor, nodes.len() as u16);
+            return Err(Refusal::TooFewNodes { found, live });
+        }
+        if nodes.iter().filter(|it| self.is_there(**it)).count() >= usize::from(factor) {
+            nodes.retain(|node| self.is_there(*node));
+        }
+        Ok(self.layout(&nodes, usize::from(factor)))
+    }
+
+    /// The followers of a set are consecutive nodes of the ring without its leader. Where they
+    /// begin differs from set to set and from shard to shard, but not from leader to leader: so all
+    /// nodes hold the same number of sets.
+    fn layout(&self, nodes: &[NodeId], factor: usize) -> Vec<Assignment> {
+        let shard_counts = || self.nodes.values().map(|shards| shards.len());
+        let linked = shard_counts().min().unwrap_or(0).max(1);
+        let mut layout = Vec::new();
+        for shard in (0..shard_counts().max().unwrap_or(0) as u16).map(ShardId) {
+            let mut ring = nodes.to_vec();
+            ring.retain(|node| self.nodes[node].contains(&shard));
+            if factor == 0 || ring.len() < factor {
+                continue;
+            }
+            let others = ring.len() - 1;
+            let variants = match factor {
+                1 => 1,
+                _ => others.min(SUCCESSORS_MIN).div_ceil(linked),
+            };
+            for shift in (0..variants).map(|variant| usize::from(shard.0) * variants + variant) {
+                layout.extend((0..ring.len()).map(|leader| {
+                    let followers = (0..factor - 1).map(|step| 1 + (shift + step) % others);
+                    let steps = [0].into_iter().chain(followers);
+                    let replicas = steps.map(|step| ring[(leader + step) % ring.len()]);
+                    (shard, replicas.collect())
+                }));
+            }
+        }
+        layout
+    }
+
+    /// Assignments on named nodes: one on each shard that all of them have.
+    fn listed(&self, lists: &[Vec<NodeId>]) -> Result<Vec<Assignment>, Refusal> {
+        let mut wanted = Vec::new();
+        for nodes in lists {
+            let mut seen = BTreeSet::new();
+            let is_invalid =
+                |node: &&NodeId| !self.nodes.contains_key(node) || !seen.insert(**node);
+            if let Some(node) = nodes.iter().find(is_invalid).copied() {
+                return Err(Refusal::NotAReplica { node });
+            }
+            let shared = nodes.iter().map(|node| self.nodes[node].len()).min();
+            let shards = (0..shared.unwrap_or(0) as u16).map(ShardId);
+            wanted.extend(shards.map(|shard| (shard, nodes.clone())));
+        }
+        Ok(wanted)
+    }
+}
+
+#[cfg(test)]
+#[path = "placement_tests.rs"]
+mod tests;

@@ -1,0 +1,86 @@
+use super::*;
+use crate::base::{Span, Ticks};
+use crate::cluster::test_world::{World, kind};
+use crate::cluster::timeouts::Timeouts;
+use crate::cluster::{Command, snapshot};
+
+/// How many partitions of a topic each node has in the role that `nodes_of` picks.
+fn counts(world: &World, topic: &str, nodes_of: impl Fn(&ReplicaSet) -> Vec<NodeId>) -> Vec<u32> {
+    let mut counts = vec![0; world.metadata.nodes().len()];
+    let found = world.metadata.topic(topic).expect("it exists");
+    for partition in 0..found.partition_count() {
+        for node in nodes_of(&world.set(topic, partition)) {
+            counts[usize::from(node.0) - 1] += 1;
+        }
+    }
+    counts
+}
+
+fn leaders(set: &ReplicaSet) -> Vec<NodeId> {
+    set.leader.into_iter().collect()
+}
+
+/// A topic is created while node 4 is away, and the node returns.
+fn after_a_restart(nodes: u16, shards: u16) -> World {
+    let mut world = World::new(nodes, shards);
+    world.fence(&[NodeId(4)]);
+    world.create("meanwhile", 1, Replicas::Factor(3), 2);
+    world.start(NodeId(4));
+    world
+}
+
+#[test]
+fn sets_made_while_a_node_was_away_do_not_skew_later_topics() {
+    for (nodes, shards) in [(4, 1), (5, 2), (7, 1), (7, 3), (12, 8)] {
+        let mut world = after_a_restart(nodes, shards);
+
+        world.create("t", u32::from(nodes) * 96, Replicas::Factor(3), 2);
+
+        let held = counts(&world, "t", |set| set.nodes.clone());
+        let nodes = usize::from(nodes);
+        assert_eq!(counts(&world, "t", leaders), vec![96; nodes], "{shards}");
+        assert_eq!(held, vec![3 * 96; nodes], "{shards}");
+    }
+}
+
+#[test]
+fn the_load_of_a_dead_node_spreads_over_several_others() {
+    for (nodes, shards, successors) in [(3, 1, 2), (3, 2, 2), (7, 1, 4), (7, 6, 6)] {
+        let mut world = World::new(nodes, shards);
+        world.create("t", u32::from(nodes) * 24, Replicas::Factor(3), 2);
+
+        world.fence(&[NodeId(1)]);
+
+        let mut gains = counts(&world, "t", leaders);
+        gains.retain(|led| *led > 24);
+        let expected = vec![24 + 24 / successors; successors as usize];
+        assert_eq!(gains, expected, "{nodes} nodes of {shards} shards");
+    }
+}
+
+#[test]
+fn a_set_is_deleted_when_two_sweeps_find_it_unused_and_unusual() {
+    let mut world = after_a_restart(5, 1);
+    let (replicas, usual) = (Replicas::Factor(3), [(3, kind(2))]);
+    let kind = kind(2);
+    world.apply(&Command::PrepareSets { replicas, kind });
+    let used = world.set("meanwhile", 0);
+    let unused = world.metadata.unused_sets(&usual);
+    let mut timeouts = Timeouts::default();
+    let mut at = |time| timeouts.sweep(&world.metadata, &usual, Ticks(0) + Span::seconds(time));
+
+    let (early, due) = ([at(0), at(29)], at(30));
+    world.apply(&due.expect("some sets are unused"));
+
+    assert_eq!(early, [None, None]);
+    let known = &world.metadata;
+    assert!(unused.iter().all(|set| known.set(*set).is_none()));
+    let mut left = BTreeSet::from_iter(known.current_layout(3).expect("there are five nodes"));
+    left.insert((used.shard, used.nodes.clone()));
+    assert_eq!(known.sets().count(), left.len());
+    let copy = snapshot::of_bytes(&snapshot::to_bytes(known));
+    assert_eq!(copy.as_ref(), Ok(known));
+    let sets = vec![used.id];
+    let refused = known.decide(&Command::DeleteSets { sets });
+    assert_eq!(refused, Err(Refusal::Unchanged));
+}

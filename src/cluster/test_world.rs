@@ -1,0 +1,136 @@
+//! Metadata of several nodes of the present version, for tests of elections and placement.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::*;
+use crate::base::{NodeId, ShardId, WallMs};
+use crate::log::{LeaderEpoch, Overrides};
+
+#[derive(Default)]
+pub struct World {
+    pub metadata: Metadata,
+    shards: u16,
+    processes: u64,
+    /// The last write group of each journal. It only moves when a test says so.
+    pub flushed: BTreeMap<(NodeId, ShardId), u64>,
+}
+
+pub fn kind(min_in_sync: u16) -> SetKind {
+    SetKind {
+        min_in_sync,
+        is_internal: false,
+    }
+}
+
+impl World {
+    /// Nodes 1 to `nodes`, all running.
+    pub fn new(nodes: u16, shards: u16) -> Self {
+        let mut world = Self {
+            shards,
+            ..Self::default()
+        };
+        for node in (1..=nodes).map(NodeId) {
+            let shards = (0..shards).map(ShardId).collect();
+            world.apply(&Command::RegisterNode { node, shards });
+            world.start(node);
+        }
+        world
+    }
+
+    #[track_caller]
+    pub fn apply(&mut self, command: &Command) {
+        self.metadata.apply(command).expect("it is possible");
+    }
+
+    pub fn start(&mut self, node: NodeId) {
+        self.start_with(node, |_| {});
+    }
+
+    /// Registers a new process with sound disks, unless `change` says otherwise.
+    pub fn start_with(&mut self, node: NodeId, change: impl FnOnce(&mut NodeFacts)) {
+        self.processes += 1;
+        let shards = usize::from(self.shards);
+        let known = self.metadata.member(node);
+        let mut facts = NodeFacts {
+            process: self.processes,
+            state: NodeState::Live,
+            listeners: Vec::new(),
+            peer: String::new(),
+            journals: known.map_or(vec![1; shards], |known| known.journals.clone()),
+            troubled: Vec::new(),
+            room: None,
+            level: LEVEL,
+        };
+        change(&mut facts);
+        let (facts, found) = (Arc::new(facts), Findings::default());
+        self.apply(&Command::EnrollNode { node, facts, found });
+    }
+
+    pub fn process(&self, node: NodeId) -> u64 {
+        self.metadata.member(node).expect("it is known").process
+    }
+
+    /// Fences these nodes in one step.
+    pub fn fence(&mut self, nodes: &[NodeId]) {
+        for (index, node) in nodes.iter().copied().enumerate() {
+            self.apply(&Command::FenceNode {
+                node,
+                process: self.process(node),
+                at: WallMs(0),
+                also: nodes[index + 1..].to_vec(),
+            });
+        }
+    }
+
+    pub fn create(&mut self, name: &str, partitions: u32, replicas: Replicas, minimum: u16) {
+        let kind = kind(minimum);
+        let prepared = self.metadata.apply(&Command::PrepareSets {
+            replicas: replicas.clone(),
+            kind: kind.clone(),
+        });
+        assert!(matches!(prepared, Ok(_) | Err(Refusal::Unchanged)));
+        self.apply(&Command::CreateTopic {
+            name: name.to_owned(),
+            id: Uuid::from_u128(100 + u128::from(self.metadata.version())),
+            partitions,
+            placement: Placement::Replicated { replicas, kind },
+            configs: Overrides::new(),
+        });
+    }
+
+    pub fn id(&self, topic: &str) -> Uuid {
+        self.metadata.topic(topic).expect("it exists").id
+    }
+
+    pub fn set(&self, topic: &str, partition: u32) -> Arc<ReplicaSet> {
+        let place = self.metadata.partition(topic, partition);
+        let set = place.and_then(|place| self.metadata.set(place.set?));
+        set.expect("it is replicated").clone()
+    }
+
+    /// The node reports that its logs of this set end at `offsets`, in `epoch`.
+    pub fn report(&mut self, node: NodeId, set: &ReplicaSet, (epoch, offsets): (i32, u64)) {
+        let end = LogEnd {
+            partitions: self.metadata.set_load(set.id),
+            epoch: LeaderEpoch(epoch),
+            offsets,
+        };
+        let (shard, set, epoch) = (set.shard, set.id, set.epoch);
+        let group = self.flushed.get(&(node, shard)).copied().unwrap_or(0);
+        let facts = self.metadata.member(node).expect("it is known");
+        let mark = FlushMark {
+            node,
+            shard,
+            process: facts.process,
+            journal: facts.journals[usize::from(shard.0)],
+            group,
+        };
+        let reported = self.metadata.apply(&Command::ReportLogs {
+            mark,
+            started: group,
+            reports: vec![LogReport { set, epoch, end }],
+        });
+        assert!(matches!(reported, Ok(_) | Err(Refusal::Unchanged)));
+    }
+}

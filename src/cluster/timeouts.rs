@@ -1,0 +1,88 @@
+//! The controller's timeouts: how long fencing, elections and the deletion of replica sets wait.
+//!
+//! They are not part of the metadata. A new controller starts them again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::command::Command;
+use super::metadata::Metadata;
+use super::replicas::{SetId, SetKind};
+use crate::base::{Span, Ticks};
+
+/// Fencing waits at most this long for nodes whose state is undecided.
+const FENCING_DELAY_MAX: Span = Span::seconds(2);
+/// A restarted eligible replica waits for the others, to compare its log with theirs, until no node
+/// has returned for this long: after a power cut, machines start one by one.
+const REPORTS_WAIT: Span = Span::seconds(5);
+/// It never waits longer than this, lest a node that keeps restarting prevent the election.
+const REPORTS_WAIT_MAX: Span = Span::seconds(20);
+/// Unused sets are looked for at this interval, and deleted when they are found twice in a row. So
+/// a set that was just prepared for a topic stays.
+const SWEEP_INTERVAL: Span = Span::seconds(30);
+
+/// The running timeouts of the node that leads the metadata.
+#[derive(Debug, Default)]
+pub struct Timeouts {
+    fencing_delayed_since: Option<Ticks>,
+    /// Sets without a leader, and since when an eligible replica's report has been there.
+    reported_since: BTreeMap<SetId, Ticks>,
+    /// How many nodes were running at the last look, and when that number last rose.
+    live_nodes: usize,
+    node_returned: Ticks,
+    swept: Option<Ticks>,
+    /// The sets that were unused at the last sweep.
+    unused: BTreeSet<SetId>,
+}
+
+impl Timeouts {
+    /// Returns true if fencing must wait. `is_undecided`: some nodes are due to be fenced, and
+    /// others may be dead, too. Replicas that fail together must leave the ISR together: the first
+    /// would otherwise lose its eligibility, though nothing was committed without it.
+    pub fn delays_fencing(&mut self, is_undecided: bool, now: Ticks) -> bool {
+        if !is_undecided {
+            self.fencing_delayed_since = None;
+            return false;
+        }
+        now.since(*self.fencing_delayed_since.get_or_insert(now)) < FENCING_DELAY_MAX
+    }
+
+    /// Returns the election for sets that have waited long enough for their eligible replicas.
+    pub fn overdue_election(&mut self, known: &Metadata, now: Ticks) -> Option<Command> {
+        let live = known.nodes().filter(|(node, _)| known.is_there(*node));
+        let live = live.count();
+        if std::mem::replace(&mut self.live_nodes, live) < live {
+            self.node_returned = now;
+        }
+        let before = std::mem::take(&mut self.reported_since);
+        let mut overdue = Vec::new();
+        for set in known.sets().filter(|set| set.leader.is_none()) {
+            if set.reported_eligible().is_empty() {
+                continue;
+            }
+            let since = before.get(&set.id).copied().unwrap_or(now);
+            self.reported_since.insert(set.id, since);
+            let is_quiet = now.since(since.max(self.node_returned)) >= REPORTS_WAIT;
+            if is_quiet || now.since(since) >= REPORTS_WAIT_MAX {
+                overdue.push(set.id);
+            }
+        }
+        (!overdue.is_empty()).then_some(Command::ElectReported { overdue })
+    }
+
+    /// Returns the deletion of sets that have been unused for a while. `usual` is as for
+    /// `Metadata::unused_sets`.
+    pub fn sweep(
+        &mut self,
+        known: &Metadata,
+        usual: &[(u16, SetKind)],
+        now: Ticks,
+    ) -> Option<Command> {
+        if self.swept.is_some_and(|at| now.since(at) < SWEEP_INTERVAL) {
+            return None;
+        }
+        self.swept = Some(now);
+        let before = std::mem::replace(&mut self.unused, known.unused_sets(usual));
+        let sets: Vec<SetId> = before.intersection(&self.unused).copied().collect();
+        (!sets.is_empty()).then_some(Command::DeleteSets { sets })
+    }
+}

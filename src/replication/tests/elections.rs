@@ -1,0 +1,62 @@
+//! Stands in for the shards and the controller in fencing and in elections.
+
+use super::{Cluster, NODES, Node};
+use crate::base::{NodeId, ShardId, WallMs};
+use crate::cluster::{Command, FlushMark, LogEnd, LogReport, SetId};
+use crate::log::LeaderEpoch;
+
+impl Cluster {
+    /// Fences a node, which may still run.
+    pub(super) fn give_up(&mut self, place: usize) {
+        let Node { id, process, .. } = self.nodes[place];
+        let _ = self.decide(&Command::FenceNode {
+            node: id,
+            process,
+            at: WallMs(1),
+            also: Vec::new(),
+        });
+        self.elect_restarted();
+    }
+
+    /// Elects the first eligible replica that runs, whatever its log holds and without a wait. So
+    /// the replication protocol is tested without the protection of that comparison.
+    pub(super) fn elect_restarted(&mut self) {
+        for node in NODES {
+            if let Some(command) = self.report_of(node) {
+                let _ = self.decide(&command);
+            }
+        }
+        let overdue: Vec<SetId> = self.latest().sets().map(|set| set.id).collect();
+        let _ = self.decide(&Command::ElectReported { overdue });
+    }
+
+    /// Reports logs that are the longer the more the replica is preferred.
+    fn report_of(&self, node: NodeId) -> Option<Command> {
+        let known = self.latest();
+        let facts = known.member(node)?;
+        let leaderless = known.sets().filter(|set| set.leader.is_none());
+        let reports = leaderless.filter_map(|set| {
+            let behind = set.nodes.iter().rev().position(|other| *other == node)?;
+            let end = LogEnd {
+                partitions: known.set_load(set.id),
+                epoch: LeaderEpoch(set.candidates.suspect.contains(&node).into()),
+                offsets: behind as u64,
+            };
+            let (set, epoch) = (set.id, set.epoch);
+            Some(LogReport { set, epoch, end })
+        });
+        let reports: Vec<LogReport> = reports.collect();
+        let mark = FlushMark {
+            node,
+            shard: ShardId(0),
+            process: facts.process,
+            journal: facts.journals[0],
+            group: 0,
+        };
+        (!reports.is_empty()).then_some(Command::ReportLogs {
+            mark,
+            started: 0,
+            reports,
+        })
+    }
+}

@@ -1,0 +1,107 @@
+//! What a shard tells the controller about its logs, so that a rolled-back disk is never elected
+//! over a complete one (`cluster::election`): how far its journal is flushed, and where its logs
+//! end in replica sets that have no leader.
+
+use std::collections::BTreeMap;
+
+use crate::base::{NodeId, ShardId, Span, Ticks};
+use crate::cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
+use crate::journal::Sequence;
+use crate::log::{Partitions, SetNumber};
+
+/// A flushed position that has moved is reported with the first metadata change after this time;
+/// there is one every minute. An ISR that shrinks has it reported at once, because fewer replicas
+/// are left to compare a log with.
+const FLUSHED_INTERVAL: Span = Span::seconds(30);
+/// A report that the metadata still lacks after this time is proposed again.
+const REPORT_TIMEOUT: Span = Span::seconds(1);
+
+/// What one shard has reported.
+#[derive(Debug, Default)]
+pub struct LogReports {
+    /// The last write group that earlier processes left in the journal.
+    pub started: Sequence,
+    /// The flushed position that was last proposed, and when.
+    sent: Option<(Sequence, Ticks)>,
+    /// The size of each ISR at the last look, of the sets in use that this shard has a replica of.
+    isr_sizes: BTreeMap<SetId, usize>,
+    /// Reports that the metadata lacks: the version and partition count of their set, and when they
+    /// were proposed.
+    pending: BTreeMap<SetId, ((u32, u32), Ticks)>,
+}
+
+impl LogReports {
+    /// Examines new metadata. Returns the log reports to propose with the position `flushed`, which
+    /// may be none; None if no proposal is due.
+    pub fn due(
+        &mut self,
+        (node, shard): (NodeId, ShardId),
+        known: &Metadata,
+        (partitions, flushed): (&Partitions, Sequence),
+        now: Ticks,
+    ) -> Option<Vec<LogReport>> {
+        if !known.is_there(node) {
+            // The controller refuses what a fenced node proposes: all is due again afterwards.
+            self.sent = None;
+            self.pending.clear();
+            return None;
+        }
+        let is_local = |set: &&ReplicaSet| {
+            set.shard == shard && set.nodes.contains(&node) && known.set_load(set.id) > 0
+        };
+        let sets: Vec<&ReplicaSet> = known.sets().map(|set| &**set).filter(is_local).collect();
+        let report = |set: &ReplicaSet| {
+            let logs = partitions.histories(SetNumber(set.id.0));
+            let (epoch, end) = (set.epoch, LogEnd::of(known.set_load(set.id), &logs));
+            let set = set.id;
+            LogReport { set, epoch, end }
+        };
+        let unreported = self.unreported(&sets, (known, node), now).into_iter();
+        let reports: Vec<LogReport> = unreported.map(report).collect();
+        let has_shrunk = self.has_isr_shrunk(&sets);
+        let is_due = self.sent.is_none_or(|(sent, at)| {
+            sent != flushed && (has_shrunk || now.since(at) >= FLUSHED_INTERVAL)
+        });
+        if !is_due && reports.is_empty() {
+            return None;
+        }
+        self.sent = Some((flushed, now));
+        Some(reports)
+    }
+
+    /// Returns true if the ISR of one of these sets is smaller than at the last call.
+    fn has_isr_shrunk(&mut self, sets: &[&ReplicaSet]) -> bool {
+        let sizes = sets.iter().map(|set| (set.id, set.in_sync.len()));
+        let before = std::mem::replace(&mut self.isr_sizes, sizes.collect());
+        let had = |set: &ReplicaSet| before.get(&set.id).copied().unwrap_or(0);
+        sets.iter().any(|set| set.in_sync.len() < had(set))
+    }
+
+    /// Returns the sets without a leader about which `node` has no report stored or in flight.
+    fn unreported<'a>(
+        &mut self,
+        sets: &[&'a ReplicaSet],
+        (known, node): (&Metadata, NodeId),
+        now: Ticks,
+    ) -> Vec<&'a ReplicaSet> {
+        let before = std::mem::take(&mut self.pending);
+        let mut unreported = Vec::new();
+        for set in sets.iter().filter(|set| set.leader.is_none()) {
+            let count = known.set_load(set.id);
+            let stored = set.candidates.log_of(node);
+            if stored.is_some_and(|end| end.partitions == count) {
+                continue;
+            }
+            let state = (set.version, count);
+            let in_flight = before.get(&set.id).copied();
+            let in_flight =
+                in_flight.filter(|it| it.0 == state && now.since(it.1) < REPORT_TIMEOUT);
+            if in_flight.is_none() {
+                unreported.push(*set);
+            }
+            let entry = in_flight.unwrap_or((state, now));
+            self.pending.insert(set.id, entry);
+        }
+        unreported
+    }
+}

@@ -1,0 +1,284 @@
+//! Elections without an ISR: after a rollback, after a power cut everywhere, on an operator's
+//! command, and after `cluster recover`. Five nodes, so that the metadata outlives the replicas.
+
+use super::Cluster;
+use super::placing::MINIMUM;
+use crate::base::{NodeId, ShardId, Span};
+use crate::cluster::{Recovery, ReplicaSet};
+use crate::runtime::sim::SimDisk;
+use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, values_in};
+use crate::wire::ErrorCode;
+use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
+use crate::wire::messages::elect_leaders_request::TopicPartitions;
+use crate::wire::messages::{BrokerId, ElectLeadersRequest};
+
+const TOPIC: &str = "t";
+
+/// Five nodes and a topic with a partition on each list of nodes. Node 0 answers questions about
+/// the metadata.
+fn with_topic(seed: u64, shards: u16, lists: &[&[u16]], minimum: &str) -> Cluster {
+    let mut cluster = Cluster::down_of(seed, &[shards; 5]);
+    (0..5).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+    let assignment = |(index, nodes): (i32, &&[u16])| {
+        let brokers = nodes.iter().map(|node| BrokerId(NodeId(*node).broker_id()));
+        CreatableReplicaAssignment::default()
+            .with_partition_index(index)
+            .with_broker_ids(brokers.collect())
+    };
+    let mut request = creation(TOPIC, -1, &[(MINIMUM, minimum)]);
+    request.topics[0].assignments = (0..).zip(lists).map(assignment).collect();
+    request.topics[0].replication_factor = -1;
+    cluster.create(&request).expect("it is created");
+    cluster.until_whole();
+    cluster
+}
+
+fn set_of(cluster: &mut Cluster, partition: u32) -> Option<ReplicaSet> {
+    let known = cluster.metadata(0)?;
+    let set = known.set(known.partition(TOPIC, partition)?.set?)?;
+    Some(ReplicaSet::clone(set))
+}
+
+fn leader(cluster: &mut Cluster, partition: u32) -> Option<usize> {
+    cluster.leader(0, TOPIC, partition)
+}
+
+#[track_caller]
+fn write(cluster: &mut Cluster, partition: u32, value: &str) {
+    let request = produce_of(TOPIC, partition as i32, -1, batch_of(value.as_bytes()));
+    cluster.until("a record is acknowledged", |cluster| {
+        let response = leader(cluster, partition)
+            .and_then(|node| cluster.ask_within(Span::seconds(10), node, &request, 9));
+        response.is_some_and(|it| it.responses[0].partition_responses[0].error_code == 0)
+    });
+}
+
+/// Checks the disks of all replicas, and what a consumer reads.
+#[track_caller]
+fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
+    let expected: Vec<Vec<u8>> = values.iter().map(|it| it.as_bytes().to_vec()).collect();
+    let stream = cluster.place(TOPIC, partition).stream;
+    for node in set_of(cluster, partition).expect("it exists").nodes {
+        let stored = cluster.values_on_disk(usize::from(node.0), stream);
+        assert_eq!(stored, expected, "partition {partition} on {node:?}");
+    }
+    let request = fetch_of(&[(TOPIC, partition as i32, 0)], 0, 0);
+    cluster.until("a consumer reads all of it", |cluster| {
+        let response = leader(cluster, partition)
+            .and_then(|node| cluster.ask_within(Span::seconds(1), node, &request, 11));
+        response.is_some_and(|response| {
+            values_in(response.responses[0].partitions[0].records.as_ref()) == expected
+        })
+    });
+}
+
+fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId, SimDisk)> {
+    let copy = |shard: ShardId| {
+        let mut disk = cluster.net.world(node).disk(shard).copy_with_fate(3);
+        disk.cut_power();
+        (shard, disk)
+    };
+    shards.iter().copied().map(ShardId).map(copy).collect()
+}
+
+fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>) {
+    for (shard, disk) in snapshot {
+        *cluster.net.world(node).disk(shard) = disk;
+    }
+}
+
+fn kill_and_wait(cluster: &mut Cluster, node: usize) {
+    cluster.kill(node);
+    cluster.until_given_up(node as u16);
+    cluster.pass(Span::millis(300));
+}
+
+#[test]
+fn a_rolled_back_disk_is_not_elected_while_a_complete_replica_is_away() {
+    // Which disks are rolled back, and whether to the state of an earlier process.
+    for (seed, shards, restarts) in [(1, &[0, 1][..], false), (2, &[1], false), (3, &[1], true)] {
+        let mut cluster = with_topic(seed, 2, &[&[2, 3, 4], &[2, 3, 4]], "2");
+        (0..2).for_each(|partition| write(&mut cluster, partition, "old"));
+        let former = snapshot(&mut cluster, 2, shards);
+        (0..2).for_each(|partition| write(&mut cluster, partition, "new"));
+        if restarts {
+            kill_and_wait(&mut cluster, 2);
+            cluster.boot(2);
+            cluster.until_whole();
+        }
+
+        kill_and_wait(&mut cluster, 4);
+        kill_and_wait(&mut cluster, 3);
+        cluster.kill(2);
+        restore(&mut cluster, 2, former);
+        [2, 4].into_iter().for_each(|node| cluster.boot(node));
+        cluster.pass(Span::seconds(10));
+
+        for partition in 0..2 {
+            let is_rolled_back = shards.contains(&cluster.place(TOPIC, partition).shard.0);
+            assert_eq!(leader(&mut cluster, partition).is_none(), is_rolled_back);
+        }
+        cluster.boot(3);
+        cluster.until_whole();
+        (0..2).for_each(|partition| check(&mut cluster, partition, &["old", "new"]));
+    }
+}
+
+/// The metadata has no position that reveals it, and one replica alone could commit new records.
+#[test]
+fn a_rollback_by_a_moment_loses_the_comparison_of_logs() {
+    let mut cluster = with_topic(4, 1, &[&[2, 3, 4]], "1");
+    write(&mut cluster, 0, "old");
+    let former = snapshot(&mut cluster, 2, &[0]);
+    write(&mut cluster, 0, "new");
+
+    (0..5).for_each(|node| cluster.cut_power(node));
+    cluster.net.heal();
+    restore(&mut cluster, 2, former);
+    (0..3).for_each(|node| cluster.boot(node));
+    cluster.until("the replicas are fenced", |cluster| {
+        let set = set_of(cluster, 0);
+        set.is_some_and(|set| !set.is_in_sync(NodeId(3)))
+    });
+    cluster.pass(Span::seconds(2));
+    (3..5).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+
+    check(&mut cluster, 0, &["old", "new"]);
+}
+
+#[test]
+fn every_whole_replica_can_lead_after_all_nodes_lost_power() {
+    let rings: [&[u16]; 3] = [&[2, 3, 4], &[3, 4, 0], &[4, 1, 3]];
+    for (seed, stagger_ms) in [(5, 0), (6, 200)] {
+        let mut cluster = with_topic(seed, 1, &rings, "2");
+        (0..3).for_each(|partition| write(&mut cluster, partition, "one"));
+
+        (0..5).for_each(|node| cluster.cut_power(node));
+        cluster.net.heal();
+        // The machines of the others stay silent.
+        (3..5).for_each(|node| cluster.cut_off(node));
+        for node in 0..3 {
+            cluster.boot(node);
+            cluster.pass(Span::millis(stagger_ms));
+        }
+        cluster.until("the survivors lead", |cluster| {
+            [0, 1, 2].map(|partition| leader(cluster, partition)) == [2, 0, 1].map(Some)
+        });
+        cluster.net.heal();
+        for node in 3..5 {
+            cluster.wipe(node);
+            cluster.boot(node);
+        }
+        cluster.until_whole();
+
+        (0..3).for_each(|partition| check(&mut cluster, partition, &["one"]));
+    }
+}
+
+/// The controller lives, and their last heartbeats came at different times.
+#[test]
+fn replicas_that_fall_silent_together_all_stay_eligible() {
+    let mut cluster = with_topic(7, 1, &[&[0, 1, 2]], "1");
+    let controller = cluster.quorum_leader();
+    let victims: Vec<usize> = (1..5).filter(|node| *node != controller).take(2).collect();
+    let ids = victims.iter().map(|node| NodeId(*node as u16).broker_id());
+    let assigned =
+        CreatableReplicaAssignment::default().with_broker_ids(ids.map(BrokerId).collect());
+    let mut request = creation("pair", -1, &[(MINIMUM, "1")]);
+    request.topics[0].assignments = vec![assigned];
+    cluster.create(&request).expect("it is created");
+    cluster.until_whole();
+
+    for node in victims.iter().copied() {
+        cluster.cut_power(node);
+        cluster.pass(Span::millis(300));
+    }
+    (victims.iter()).for_each(|node| cluster.until_given_up(*node as u16));
+
+    let set = cluster.place("pair", 0).set.expect("it is replicated");
+    let known = cluster.metadata(0).expect("it is up");
+    assert_eq!(known.set(set).expect("it exists").eligible.len(), 2);
+}
+
+fn elect_unclean(cluster: &mut Cluster, partition: i32) -> Option<ErrorCode> {
+    let asked = TopicPartitions::default()
+        .with_topic(name(TOPIC))
+        .with_partitions(vec![partition]);
+    let request = ElectLeadersRequest::default()
+        .with_election_type(1)
+        .with_topic_partitions(Some(vec![asked]));
+    let response = cluster.ask(0, &request, 2);
+    ErrorCode::from_i16(response.replica_election_results[0].partition_result[0].error_code)
+}
+
+#[test]
+fn after_an_unclean_election_the_complete_replica_truncates_to_the_new_leader() {
+    for (seed, is_only_cut_off) in [(8, false), (9, true)] {
+        let mut cluster = with_topic(seed, 1, &[&[2, 3], &[2, 3]], "1");
+        (0..2).for_each(|partition| write(&mut cluster, partition, "both"));
+        kill_and_wait(&mut cluster, 3);
+        (0..2).for_each(|partition| write(&mut cluster, partition, "only on 2"));
+        match is_only_cut_off {
+            true => cluster.cut_off(2),
+            false => cluster.kill(2),
+        }
+        cluster.until_given_up(2);
+        let refused = elect_unclean(&mut cluster, 0);
+        assert_eq!(refused, Some(ErrorCode::EligibleLeadersNotAvailable));
+        cluster.boot(3);
+        cluster.pass(Span::seconds(8));
+        assert_eq!(leader(&mut cluster, 0), None);
+
+        let answers = [0, 0].map(|partition| elect_unclean(&mut cluster, partition));
+
+        let expected = [ErrorCode::None, ErrorCode::ElectionNotNeeded];
+        assert_eq!(answers, expected.map(Some));
+        assert_eq!([0, 1].map(|it| leader(&mut cluster, it)), [Some(3), None]);
+        write(&mut cluster, 0, "later");
+        match is_only_cut_off {
+            true => cluster.net.heal(),
+            false => cluster.boot(2),
+        }
+        cluster.until_whole();
+        check(&mut cluster, 0, &["both", "later"]);
+        check(&mut cluster, 1, &["both", "only on 2"]);
+    }
+}
+
+#[test]
+fn a_second_survivor_joins_a_recovered_cluster_with_its_partitions() {
+    let mut cluster = with_topic(10, 1, &[&[0, 2, 3], &[1, 3, 4], &[1, 0, 4]], "2");
+    (0..3).for_each(|partition| write(&mut cluster, partition, "one"));
+    let known = cluster.metadata(0).expect("it is up");
+    let order = Recovery {
+        from: known.cluster_id().to_owned(),
+        to: "another".to_owned(),
+        ..Recovery::default()
+    };
+    (0..5).for_each(|node| cluster.kill(node));
+    (2..5).for_each(|node| cluster.wipe(node));
+
+    let survivors = vec![NodeId(1)];
+    let first = Recovery {
+        survivors,
+        ..order.clone()
+    };
+    let second = Recovery {
+        joins: true,
+        ..order
+    };
+    for (node, order) in [first, second].into_iter().enumerate() {
+        cluster.recovery = Some((node, order));
+        cluster.boot(node);
+    }
+    (2..5).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+    // The order has no effect at the next start.
+    kill_and_wait(&mut cluster, 1);
+    cluster.boot(1);
+    cluster.until_whole();
+
+    (0..3).for_each(|partition| check(&mut cluster, partition, &["one"]));
+}
