@@ -187,7 +187,7 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const OWN: [&str; 14] = [
+const OWN: [&str; 16] = [
     "allow.buffered",
     "cache.bytes",
     "compression.validation.enable",
@@ -197,6 +197,8 @@ const OWN: [&str; 14] = [
     "index.cache.bytes",
     "listener.ids.max",
     "listener.layout",
+    "log.scrub.interval.ms",
+    "log.scrub.max.bytes.per.second",
     "metrics",
     "metrics.allow.remote",
     "peer.secret.file",

@@ -341,6 +341,22 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     .default("300000")
     .bounds(Between(1, i64::MAX)),
     key(
+        "log.scrub.interval.ms",
+        Long,
+        "How long the scrub takes to read and check all stored records once; 0: no scrub.",
+    )
+    .default("604800000")
+    .bounds(Between(0, 315_360_000_000))
+    .dynamic(),
+    key(
+        "log.scrub.max.bytes.per.second",
+        Long,
+        "The most that the scrub reads, over all shards; a pass takes longer if this is too low.",
+    )
+    .default("33554432")
+    .bounds(Between(1, i64::MAX))
+    .dynamic(),
+    key(
         "max.connection.creation.rate",
         Int,
         "New connections a second, averaged over ten seconds; further ones wait.",

@@ -42,6 +42,18 @@ static COLD: Metric = Metric::gauge(
     "Memory of what was read from the disk for readers behind the cache, and is kept for others.",
 );
 static SEGMENTS: Metric = Metric::gauge("thalweg_journal_segments", "Segments on the disk.");
+static SCRUBBED: Metric = Metric::counter(
+    "thalweg_scrub_bytes_total",
+    "Stored bytes that the scrub has read and checked.",
+);
+static SCRUB_PASSES: Metric = Metric::counter(
+    "thalweg_scrub_passes_total",
+    "Times that the scrub has reached the end of the stored data.",
+);
+static DAMAGED_READS: Metric = Metric::counter(
+    "thalweg_journal_damaged_reads_total",
+    "Reads that failed because records on this disk are damaged or missing.",
+);
 
 impl Journal {
     /// Tells of itself in numbers, for people.
@@ -58,5 +70,8 @@ impl Journal {
         whole(&CACHE, self.writer.cache.bytes());
         whole(&COLD, self.reads.windows.bytes());
         whole(&SEGMENTS, self.writer.book.segments.len() as u64);
+        whole(&SCRUBBED, self.scrub.read_bytes);
+        whole(&SCRUB_PASSES, self.scrub.passes);
+        whole(&DAMAGED_READS, self.reads.damaged);
     }
 }

@@ -85,6 +85,8 @@ pub struct EntryHead {
 impl EntryHead {
     /// The `time_max` of a hole: no search for a time finds it.
     pub const NO_TIME: i64 = i64::MIN;
+    /// The `time_max` of a gap marker: see `is_gap_marker`.
+    pub const GAP_TIME: i64 = i64::MIN + 1;
 
     /// The index after the last number that this entry covers.
     pub fn end(&self) -> Index {
@@ -93,6 +95,12 @@ impl EntryHead {
 
     pub fn is_hole(&self) -> bool {
         self.length == 0
+    }
+
+    /// True for a hole that stands for entries which were damaged on the replica that it was copied
+    /// from. It keeps their term and note. Reading it fails as reading them did.
+    pub fn is_gap_marker(&self) -> bool {
+        self.is_hole() && self.time_max == Self::GAP_TIME
     }
 }
 

@@ -130,6 +130,23 @@ impl<'a> Entry<'a> {
         bytes
     }
 
+    /// An entry that was read from another journal, to be staged under the same index and term.
+    pub fn copy_of(slice: &'a Slice) -> Self {
+        let head = &slice.head;
+        Self {
+            stream: head.stream,
+            first: head.first,
+            term: head.term,
+            count: head.count,
+            time_max: head.time_max,
+            note: head.note,
+            head: &[],
+            body: &slice.payload,
+            body_sum: crc32c(&slice.payload),
+            flush_within: None,
+        }
+    }
+
     /// An entry as a leader has it in its journal, to be staged under the same index and term. None
     /// if these are not the bytes that it staged. The stream is the leader's number for it, and
     /// `flush_within` is not known: it must be flushed at once.

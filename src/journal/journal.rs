@@ -15,15 +15,16 @@ use crate::journal::recovery::recover::recover;
 use crate::journal::write::writer::{REMOVALS_SHARE, Start, Writer};
 use crate::runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace};
 
-use super::damage::Damage;
+use super::damage::{Damage, LostRange};
 use super::entry::{Entry, Index, Placed, Sequence, Slice, StreamId};
 use super::error::JournalError;
 use super::growth::Growth;
 use super::memory::Memory;
 use super::requests::{
-    Extent, ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, SearchRequest, Settings,
-    Snapshots,
+    Extent, ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, ScrubSettings, SearchRequest,
+    Settings, Snapshots,
 };
+use super::scrub::Scrub;
 use super::tickets::Tickets;
 
 /// One shard's journal. Owned by the shard; every method returns at once.
@@ -31,12 +32,15 @@ pub struct Journal {
     pub(super) writer: Writer,
     pub(super) reads: Reads,
     pub(super) cleaner: Cleaner,
+    pub(super) scrub: Scrub,
     memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
     /// As many indexes as lost write groups may have held whose rows are not known; 0 without such
     /// a loss.
     lost_indexes: i64,
+    /// `reconcile` has been called.
+    is_reconciled: bool,
     /// An entry was refused for want of space, and there was no other segment since.
     lacks_room: bool,
     /// The newest write group of this process that has a cut.
@@ -75,10 +79,12 @@ impl Journal {
             writer: Writer::new(settings, pool, start, now),
             reads: Reads::new(settings),
             cleaner: Cleaner::default(),
+            scrub: Scrub::default(),
             memory: Memory::new(growth, indexed_from),
             tickets: Tickets::default(),
             damage: found.damage,
             lost_indexes: found.lost_indexes,
+            is_reconciled: false,
             lacks_room: false,
             last_cut: Sequence(0),
         })
@@ -92,13 +98,15 @@ impl Journal {
     /// Once after `open`: `known` are the streams that the caller has on record elsewhere. One that
     /// nothing here speaks of has no entries, unless write groups are lost whose rows are not
     /// known: then it may have had them there, and goes on behind them; `replay` is told.
-    /// `accept_damage` is to follow.
+    /// `accept_damage` is to follow. A later call changes nothing: the streams that only it knows
+    /// are newer than the loss.
     pub fn reconcile(
         &mut self,
         known: &mut dyn Iterator<Item = StreamId>,
         replay: &mut dyn Replay,
     ) {
-        if self.lost_indexes > 0 {
+        let is_first = !std::mem::replace(&mut self.is_reconciled, true);
+        if self.lost_indexes > 0 && is_first {
             let end = Index(self.lost_indexes);
             let open = self.writer.open_segment();
             for stream in known {
@@ -278,6 +286,9 @@ impl Journal {
                 reads,
                 snapshots,
             });
+            if self.scrub.is_active {
+                self.scrub.step(writer, reads);
+            }
         }
         reads.hand_out(&writer.book, || tickets.draw(), disk);
         if !writer.runs() {
@@ -296,6 +307,14 @@ impl Journal {
         self.memory.shrink(now, writer, reads);
         writer.write_superblock(tickets, disk);
         writer.write_zeroes(tickets, disk);
+    }
+
+    /// Lets the scrub read its share for the time since the last call; to be called every few
+    /// seconds. Returns the ranges that it could not read since then, which `take_lost` reports
+    /// too.
+    pub fn scrub(&mut self, settings: ScrubSettings, now: Now) -> Vec<LostRange> {
+        self.scrub.tick(&self.writer.book, settings, now);
+        std::mem::take(&mut self.reads.lost_in_scrub)
     }
 
     /// A disk operation of this journal's ended.

@@ -31,6 +31,7 @@
 //! | carry | to copy live entries to the tail |
 //! | join | to make one part of several by carrying them; nothing to do with JoinGroup |
 //! | hole | indexes that stay used though what was there is gone for good |
+//! | gap marker | a hole that stands for entries which were damaged where it was copied from |
 //! | cut | to give up the end of a stream, which may go on otherwise; also of a torn log |
 //! | turn | the events that are handled before operations leave |
 //! | incarnation | one life of a data directory: a wiped or restored one gets another |
@@ -51,7 +52,9 @@ mod growth;
 mod inspect;
 mod memory;
 mod reach;
+mod replace;
 mod requests;
+mod scrub;
 mod tickets;
 
 mod format;
@@ -69,7 +72,7 @@ mod cleaning;
 #[cfg(test)]
 mod tests;
 
-pub use damage::Damage;
+pub use damage::{Damage, LostRange};
 pub use entry::{Entry, EntryHead, Index, Note, Placed, Sequence, Slice, StreamId, Term};
 pub use error::JournalError;
 pub use following::{TailEntry, TailGroup};
@@ -77,6 +80,6 @@ pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts};
 pub use journal::Journal;
 pub use reach::Reach;
 pub use requests::{
-    Extent, PASSING, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest, Rewriting,
-    SearchRequest, Settings, Snapshots,
+    Extent, PASSING, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest,
+    Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, VERIFY,
 };

@@ -1,7 +1,8 @@
 //! What a journal's caller asks, and what it is asked and told.
 
-use crate::base::{ByteCount, limits};
+use crate::base::{ByteCount, Span, limits};
 
+use super::damage::LostRange;
 use super::entry::{EntryHead, Index, Slice, StreamId};
 use super::error::JournalError;
 
@@ -37,6 +38,15 @@ impl Settings {
     }
 }
 
+/// How fast the scrub reads.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubSettings {
+    /// The time for one pass over all stored entries. Zero turns the scrub off.
+    pub interval: Span,
+    /// The limit of its reads from the device. A pass takes longer if this is too low.
+    pub bytes_per_second_max: u64,
+}
+
 /// Told by a journal that opens, in an order that rebuilds every stream's state: per stream first
 /// `restored` (if a checkpoint has it), then its later events in their order.
 pub trait Replay {
@@ -56,6 +66,9 @@ pub trait Replay {
     /// which. So the stream ends at `end` now, and no index below is given again. (The metadata's
     /// stream ends where it can be read.)
     fn lost(&mut self, stream: StreamId, end: Index);
+    /// The payload of this entry does not match its checksum. Only some segments are checked when
+    /// the journal opens.
+    fn damaged(&mut self, _lost: LostRange) {}
     /// `done` of `all` steps of equal weight are done: for people waiting for the start.
     fn progress(&mut self, _done: u32, _all: u32) {}
 }
@@ -76,6 +89,15 @@ pub(super) const CLEANING: ReadToken = ReadToken(u64::MAX);
 /// The caller's token for reads that go over a stream once: what they take from the disk is not
 /// kept for other readers, in the place of what those have use for.
 pub const PASSING: ReadToken = ReadToken(u64::MAX - 1);
+
+/// The token of `Journal::verify`.
+pub const VERIFY: ReadToken = ReadToken(u64::MAX - 16);
+
+/// The token of `Journal::read_rows`.
+pub const ROWS_ONLY: ReadToken = ReadToken(u64::MAX - 17);
+
+/// The token of the scrub's reads.
+pub(super) const SCRUB: ReadToken = ReadToken(u64::MAX - 18);
 
 /// Which entries to read: those that hold `from` and what follows, below `until`, up to
 /// `bytes_max` (the first entry whatever its size, if `first_whole`) and `entries_max`.

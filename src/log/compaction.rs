@@ -306,6 +306,9 @@ impl Round {
     }
 
     fn fate(&mut self, slice: &Slice) -> Fate {
+        if slice.head.is_gap_marker() {
+            return Fate::Stays;
+        }
         let Ok(header) = BatchHeader::parse(&slice.payload) else {
             // A hole already.
             return Fate::Goes;
@@ -387,6 +390,7 @@ impl Amount {
 fn leave_hole(made: &mut Vec<Slice>, gone: &EntryHead) {
     if let Some(last) = made.last_mut()
         && last.head.is_hole()
+        && !last.head.is_gap_marker()
         && last.head.end() == gone.first
         && last.head.term == gone.term
         && let Some(count) = last.head.count.checked_add(gone.count)

@@ -187,7 +187,8 @@ impl Partitions {
     ) -> Option<Task> {
         let (compacted, partition) = (self.compacted.get(&stream)?, self.find(stream)?);
         let dirt = dirt_of(partition, journal, compacted, time.at);
-        if !self.is_due(journal, partition, &dirt, time) {
+        // Damaged records hide keys, and lost rows hide aborted transactions.
+        if !self.is_due(journal, partition, &dirt, time) || self.has_repairable_damage(stream) {
             return None;
         }
         let last_batches = partition.producers.iter().filter_map(|producer| {

@@ -10,7 +10,7 @@
 //!
 //! Begin at `Partitions::append`, then `Partitions::settle`, then `read`. What a follower takes
 //! from its leader, or cuts, is in `replicated`. Compaction: `compaction`, who carries it out,
-//! `compactor`, and which partition comes next, `dirt`.
+//! `compactor`, and which partition comes next, `dirt`. Records that the disk has lost: `damage`.
 
 pub mod partitions;
 
@@ -23,7 +23,6 @@ mod producers;
 mod transactions;
 
 mod epochs;
-mod harm;
 mod pending;
 pub mod replicated;
 mod waiters;
@@ -34,7 +33,10 @@ pub mod retention;
 mod retention_arrivals;
 pub mod retention_clock;
 
+mod damage;
+mod rebuild;
 mod recovery;
+mod resync;
 mod snapshot;
 
 pub mod compaction;
@@ -62,6 +64,7 @@ pub use compactor::{Compactor, Worked};
 pub use config::{CleanupPolicy, ConfigError, Overrides, TopicConfig};
 pub use config_table::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
 pub use conversion::Conversion;
+pub use damage::{DamagedRange, RepairStatus};
 pub use error::LogError;
 pub use inquiries::ProducerFacts;
 pub use key_reads::COMPACTION_READ;
@@ -72,6 +75,7 @@ pub use read::{
     Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadAsk, ReadPlan, RecordSearch, SearchPlan,
 };
 pub use replicated::{Followed, History, SetNumber};
+pub use resync::CompactionState;
 pub use retention_clock::{ClockNews, Heard, Inquiry, RetentionClock, RetentionTime, Witnesses};
 pub use settled::{Decided, Settled};
 pub use transactions::Aborted;

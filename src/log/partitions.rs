@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::admit::RecordCheck;
 use super::config::TopicConfig;
+use super::damage::Damage;
 use super::dirt::Compacted;
 use super::error::LogError;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
@@ -116,8 +117,8 @@ pub struct Partitions {
     pub(super) short: BTreeSet<SetNumber>,
     /// Those that other nodes have, too.
     pub(super) shared: BTreeSet<SetNumber>,
-    /// The first record of each stream that this disk has lost.
-    pub(super) harms: BTreeMap<StreamId, Offset>,
+    /// What this disk has lost, until it is repaired.
+    pub(super) damage: Damage,
     /// High watermarks from the last clean stop, until their partitions have entered their sets.
     pub(super) saved_high_watermarks: BTreeMap<StreamId, Offset>,
     /// Partitions that are compacted.
@@ -154,7 +155,7 @@ impl Partitions {
             led: BTreeSet::new(),
             short: BTreeSet::new(),
             shared: BTreeSet::new(),
-            harms: BTreeMap::new(),
+            damage: Damage::default(),
             saved_high_watermarks: BTreeMap::new(),
             compacted: BTreeMap::new(),
             compacted_cursor: StreamId(0),
@@ -199,7 +200,7 @@ impl Partitions {
         }
         let place = self.place(stream)?;
         let partition = partition_at(&mut self.slots, place);
-        if partition.is_led_elsewhere(&self.led) {
+        if self.damage.refuses_writes(partition, &self.led) {
             return Err(LogError::NotLeader);
         }
         let expiration = self.settings.producer_expiration;
@@ -369,7 +370,7 @@ impl Partitions {
     ) -> Result<Deleted, LogError> {
         let place = self.place(stream)?;
         let partition = partition_at(&mut self.slots, place);
-        if partition.is_led_elsewhere(&self.led) {
+        if self.damage.refuses_writes(partition, &self.led) {
             return Err(LogError::NotLeader);
         }
         let (start, end) = (partition.log_start, partition.high_watermark);

@@ -248,6 +248,7 @@ impl Partitions {
     pub fn plan_read(&self, stream: StreamId, ask: &ReadAsk) -> Result<ReadPlan, LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
         partition.check_epoch(ask.leader_epoch)?;
+        self.check_complete(stream)?;
         let (start, end) = (partition.log_start, partition.high_watermark);
         // Beyond the high watermark but not beyond the end: what was seen there once will be
         // there again, so the reader waits (as in Kafka).
@@ -291,6 +292,7 @@ impl Partitions {
     ) -> Result<OffsetPlan, LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
         partition.check_epoch(leader_epoch)?;
+        self.check_complete(stream)?;
         let known = |offset: Offset, epoch: LeaderEpoch| {
             OffsetPlan::Known(OffsetFound {
                 offset: offset.0,
@@ -338,6 +340,7 @@ impl Partitions {
     ) -> Result<(LeaderEpoch, Offset), LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
         partition.check_epoch(current)?;
+        self.check_complete(stream)?;
         // The durable end and not the end: the answer is about records that a client has seen. What
         // earlier leaders wrote may be among them before a new one knows how far it was visible:
         // told of a smaller end, consumers would take what they have read for cut off.

@@ -8,7 +8,7 @@ use super::partitions::{Partitions, partition_at};
 use super::producers::{Kept, Producers, Restored};
 use super::snapshot;
 use crate::base::is_planted;
-use crate::journal::{EntryHead, Index, Replay, Snapshots, StreamId};
+use crate::journal::{EntryHead, Index, LostRange, Replay, Snapshots, StreamId};
 
 /// The journal's own streams and the metadata's are not partitions.
 fn is_partition(stream: StreamId) -> bool {
@@ -25,9 +25,7 @@ impl Replay for Partitions {
             true => Some(Default::default()),
             false => snapshot::decode(snapshot, started),
         };
-        if state.is_none() {
-            self.unreadable.push(stream);
-        }
+        let is_unreadable = state.is_none();
         let state = state.unwrap_or_default();
         let mut count = self.producer_count;
         let partition = self.found_at_recovery(stream);
@@ -41,12 +39,20 @@ impl Replay for Partitions {
         partition.transactions = state.transactions;
         count.changed(before, &mut partition.producers);
         self.producer_count = count;
-        if let Some(until) = state.compacted {
-            let compacted = Compacted {
-                until,
-                ..Compacted::default()
-            };
-            self.compacted.insert(stream, compacted);
+        if is_unreadable {
+            self.unreadable.push(stream);
+            self.begin_rebuild(stream, first.into());
+        }
+        match state.compacted {
+            Some(saved) if saved < Offset(0) => self.begin_rebuild(stream, Offset(!saved.0)),
+            Some(until) => {
+                let compacted = Compacted {
+                    until,
+                    ..Compacted::default()
+                };
+                self.compacted.insert(stream, compacted);
+            }
+            None => {}
         }
     }
 
@@ -59,11 +65,23 @@ impl Replay for Partitions {
         // and was not deleted, or a note would have said so. So the log start stays in front of it,
         // and a reader from there is told.
         let mut count = self.producer_count;
-        let partition = self.found_at_recovery(head.stream);
+        let mut partition = self.found_at_recovery(head.stream);
+        let end = partition.end;
+        if Offset::from(head.first) > end {
+            self.begin_rebuild(head.stream, end);
+            partition = self.found_at_recovery(head.stream);
+        }
         let before = partition.producers.len();
         partition.recovered(head, started);
         count.changed(before, &mut partition.producers);
         self.producer_count = count;
+        if head.is_gap_marker() {
+            self.note_gap_marker(head);
+        }
+    }
+
+    fn damaged(&mut self, lost: LostRange) {
+        self.damage.note(lost);
     }
 
     fn trimmed(&mut self, stream: StreamId, first: Index) {
@@ -89,12 +107,15 @@ impl Replay for Partitions {
 
     fn lost(&mut self, stream: StreamId, end: Index) {
         if is_partition(stream) {
+            let lost_from = self.found_at_recovery(stream).end;
+            self.begin_rebuild(stream, lost_from);
             let partition = self.found_at_recovery(stream);
-            let lost_from = partition.end;
             partition.end = end.into();
             partition.high_watermark = end.into();
             self.cut_short.push(stream);
-            self.note_harm(stream, lost_from);
+            if self.damage.is_tracked {
+                self.damage.lost_tails.insert(stream, lost_from);
+            }
         }
         self.metadata_cut_short |= [StreamId::METADATA, StreamId::QUORUM].contains(&stream);
     }
@@ -124,6 +145,13 @@ impl Partitions {
         if let Some(compacted) = self.compacted.get_mut(&stream) {
             compacted.until = compacted.until.min(end);
             compacted.is_cut = true;
+        }
+        self.damage.remove(stream, end, Offset(i64::MAX));
+        let rebuild = self.damage.rebuilds.get_mut(&stream);
+        if let Some(state) = rebuild.filter(|state| state.end >= end) {
+            // The missing rows are among the truncated ones.
+            state.cut(end);
+            self.finish_rebuild(stream);
         }
     }
 }
@@ -171,12 +199,22 @@ impl Partition {
 
 impl Snapshots for Partitions {
     fn snapshot(&self, stream: StreamId, out: &mut Vec<u8>) {
-        if let Some(partition) = self.find(stream) {
-            snapshot::encode(partition, out);
-            let compacted = self.compacted.get(&stream);
-            if let Some(compacted) = compacted.filter(|it| it.until > Offset(0)) {
-                snapshot::encode_compacted(compacted.until, out);
-            }
+        let Some(partition) = self.find(stream) else {
+            return;
+        };
+        if let Some(state) = self.damage.rebuilds.get(&stream) {
+            // The state that is known to be right, with the epochs of the whole log. The offset
+            // that it reaches takes the place of compaction's, inverted: older versions can read
+            // that, and merely compact the partition from its start.
+            let mut saved = state.clone();
+            saved.epochs = partition.epochs.clone();
+            snapshot::encode(&saved, out);
+            return snapshot::encode_compacted(Offset(!state.end.0), out);
+        }
+        snapshot::encode(partition, out);
+        let compacted = self.compacted.get(&stream);
+        if let Some(compacted) = compacted.filter(|it| it.until > Offset(0)) {
+            snapshot::encode_compacted(compacted.until, out);
         }
     }
 }

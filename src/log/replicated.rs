@@ -75,7 +75,7 @@ impl Partitions {
     /// The partition belongs to this replica set. Beyond its saved high watermark nothing is known
     /// to be on enough replicas, so nothing more is visible before `commit_set` says so.
     pub fn enter_set(&mut self, stream: StreamId, set: SetNumber) {
-        let lost_from = self.harm_of(stream);
+        let lost_from = self.lost_tail(stream);
         let saved = self.saved_high_watermarks.remove(&stream);
         let Some(partition) = self.find_mut(stream) else {
             return;
@@ -279,6 +279,9 @@ impl Partitions {
         if let Some(set) = partition.set() {
             let pending = pending(group, entry.stream, end, head.length);
             self.pending.push_to_set(set, pending);
+        }
+        if head.is_gap_marker() {
+            self.note_gap_marker(&head);
         }
         Ok(Followed::Taken)
     }

@@ -95,7 +95,8 @@ impl Partitions {
         self.producer_count
             .changed(producers, &mut partition.producers);
         // Replicas give up what their leader does: they have other clocks and other segments.
-        if partition.is_led_elsewhere(&self.led) && !is_planted("a follower trims by itself") {
+        let is_refused = self.damage.refuses_writes(partition, &self.led);
+        if is_refused && !is_planted("a follower trims by itself") {
             return Ok(Some(0));
         }
         if partition.arrivals.is_new()

@@ -119,7 +119,9 @@ impl Transactions {
         self.aborted.drain(..gone);
     }
 
-    /// Records from `end` on are given up, markers among them: what they ended is open again.
+    /// Truncates to `end`: a transaction whose marker is removed is open again. Below the high
+    /// watermark only aborted ones are still known, and only they matter: their first batches must
+    /// stay hidden when the marker comes again. Those of a committed one may be read either way.
     pub fn cut(&mut self, end: Offset) {
         while let Some(last) = self.ended.pop_back_if(|last| last.marker >= end) {
             let Ended {
@@ -127,9 +129,16 @@ impl Transactions {
             } = last;
             self.open.push(Open { producer, first });
         }
-        self.open.retain(|one| one.first < end);
         let left = self.aborted.partition_point(|one| one.last < end);
-        self.aborted.truncate(left);
+        let reopened = self.aborted.drain(left..).map(|one| Open {
+            producer: one.producer,
+            first: one.first,
+        });
+        self.open.extend(reopened);
+        self.open.retain(|one| one.first < end);
+        // In the order in which a replica that was never truncated has them.
+        self.open.sort_unstable_by_key(|one| one.first);
+        self.open.dedup();
     }
 }
 
@@ -199,5 +208,20 @@ mod tests {
         assert_eq!(transactions.open_of(2), Some(at(5)));
         assert_eq!(transactions.open_of(3), None);
         assert_eq!(aborted(&transactions, 0, 30), []);
+    }
+
+    #[test]
+    fn a_truncation_below_the_high_watermark_keeps_the_start_of_an_aborted_transaction() {
+        let mut transactions = Transactions::default();
+        transactions.note(1, at(0));
+        transactions.end(1, at(3), false);
+        assert!(transactions.settle(at(4)).is_some());
+
+        transactions.cut(at(1));
+        assert_eq!(transactions.stable_end(at(1)), at(0));
+        transactions.note(1, at(1));
+        transactions.end(1, at(3), false);
+
+        assert_eq!(aborted(&transactions, 0, 4), [(1, 0)]);
     }
 }

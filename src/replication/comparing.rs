@@ -61,7 +61,6 @@ impl Replicator {
             leader,
             is_aligned,
             is_compared,
-            has_all,
             ..
         }) = self.roles.get_mut(&set)
         else {
@@ -71,12 +70,7 @@ impl Replicator {
             return Ok(());
         }
         (*is_aligned, *is_compared) = (false, true);
-        let number = SetNumber(set.0);
-        if !*has_all {
-            let given_up = seat.partitions.give_up_harmed(seat.journal, number);
-            given_up.map_err(|_| Trouble::Later)?;
-        }
-        let all = seat.partitions.sound_histories(number);
+        let all = seat.partitions.stored_histories(SetNumber(set.0));
         let mut parts: Vec<Vec<History>> = all
             .chunks(scaled(HISTORIES_MAX, 2))
             .map(<[_]>::to_vec)
@@ -120,6 +114,11 @@ impl Replicator {
         }
         held.extend_from_slice(histories);
         if !is_last {
+            return;
+        }
+        if seat.partitions.has_incomplete(SetNumber(set.0)) {
+            // The follower may have what this log has lost. It is asked again after the repair.
+            link.sending.sets.remove(&set);
             return;
         }
         let held: BTreeMap<_, _> = held.drain(..).map(|one| (one.stream, one)).collect();
@@ -233,6 +232,12 @@ impl Replicator {
             }) if *leader == Some(from) && *own == epoch => *has_all,
             _ => return Ok(()),
         };
+        let number = SetNumber(set.0);
+        if let Err(error) = seat.partitions.truncate_lost_tails(seat.journal, number) {
+            self.on_log_error(set, error)?;
+            self.refuse(from, (set, epoch));
+            return Ok(());
+        }
         if has_all && let Some(is_committed) = self.leader_lacks(ends, seat) {
             // The leader compares again until another one leads, or until this node learns that it
             // was no longer in the ISR.

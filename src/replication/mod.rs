@@ -34,8 +34,8 @@ mod health;
 mod isr;
 mod leading;
 mod link_delay;
-mod mending;
 mod readings;
+mod repair;
 mod resting;
 mod sending;
 mod throttle;
@@ -99,5 +99,6 @@ mod tests;
 
 pub use frame::Frame;
 pub use health::{Health, Pulse};
+pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{Replicator, Seat, Wish};
 pub use throttle::{FOLLOWER_RATE, LEADER_RATE};

@@ -8,7 +8,9 @@ use super::replicator::{Replicator, Role, Seat};
 use crate::base::scale::scaled_in_tests;
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
-use crate::journal::{Entry, EntryHead, ReadDone, ReadRequest, ReadToken, StreamId, TailGroup};
+use crate::journal::{
+    Entry, EntryHead, JournalError, ReadDone, ReadRequest, ReadToken, StreamId, TailGroup,
+};
 use crate::log::{LeaderEpoch, Offset};
 
 /// Returns how many bytes may be unacknowledged on a link before the leader stops sending.
@@ -98,8 +100,13 @@ impl Replicator {
                 Some(Role::Leads(led)) if !by_number => led.need_of(node),
                 _ => Need::Other,
             };
-            let Some((set, next)) = sending.lacking().min_by_key(|(set, _)| need(*set)) else {
-                sending.may_lack = false;
+            let waits = |(stream, from)| seat.partitions.catch_up_waits_at(stream, from);
+            let ready = sending
+                .lacking()
+                .filter(|(_, next)| !next.is_some_and(waits));
+            let Some((set, next)) = ready.min_by_key(|(set, _)| need(*set)) else {
+                let waits_for_repair = sending.lacking().next().is_some();
+                sending.may_lack = waits_for_repair;
                 return;
             };
             let Some((stream, from)) = next else {
@@ -120,13 +127,8 @@ impl Replicator {
             }
             self.next_read += 1;
             let token = ReadToken(self.next_read);
-            let request = fill_request(token, stream, from, seat);
-            match seat.journal.read(request) {
-                Some(done) => {
-                    seat.partitions
-                        .note_read(seat.journal, stream, &done.result);
-                    self.fill(node, set, (stream, done), seat, now);
-                }
+            match read_for_catch_up(token, stream, from, seat) {
+                Some(done) => self.fill(node, set, (stream, done), seat, now),
                 None => {
                     self.reads.insert(token, (node, set, stream));
                     return;
@@ -141,9 +143,12 @@ impl Replicator {
         node: NodeId,
         set: SetId,
         (stream, done): (StreamId, ReadDone),
-        seat: &Seat<'_>,
+        seat: &mut Seat<'_>,
         now: Now,
     ) {
+        if has_found_damage(stream, &done, seat) {
+            return;
+        }
         let one_is_all = planted!(self, OneReadIsAll);
         let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) else {
             return;
@@ -153,7 +158,7 @@ impl Replicator {
             return;
         };
         let Ok(slices) = done.result else {
-            // Trimmed meanwhile, or damaged: the next comparison tells.
+            // The records were deleted meanwhile: the next comparison tells.
             sending.sets.remove(&set);
             return;
         };
@@ -194,8 +199,6 @@ impl Replicator {
     /// A read that this room asked for has ended.
     pub fn read_ended(&mut self, done: ReadDone, seat: &mut Seat<'_>, now: Now) {
         if let Some((node, set, stream)) = self.reads.remove(&done.token) {
-            seat.partitions
-                .note_read(seat.journal, stream, &done.result);
             // What found nothing is tried again: only memory knows that there is no more.
             let is_empty = matches!(&done.result, Ok(slices) if slices.is_empty());
             if !is_empty {
@@ -229,18 +232,40 @@ fn add_entries(
     entries.payloads.extend(nonempty(group.slice(piece)));
 }
 
-/// The next piece of what a follower lacks of a partition.
-fn fill_request(token: ReadToken, stream: StreamId, from: Offset, seat: &Seat<'_>) -> ReadRequest {
+/// Starts the read of the next batches that a follower lacks. A damaged range that no reachable
+/// replica has yields a gap marker.
+fn read_for_catch_up(
+    token: ReadToken,
+    stream: StreamId,
+    from: Offset,
+    seat: &mut Seat<'_>,
+) -> Option<ReadDone> {
+    if let Some(marker) = seat.partitions.gap_marker(stream, from) {
+        let result = Ok(vec![marker]);
+        return Some(ReadDone { token, result });
+    }
     let range = seat.journal.range(stream);
-    ReadRequest {
+    let end = range.map_or(from, |(_, end)| end.into());
+    let damage = seat.partitions.next_damage(stream, from);
+    seat.journal.read(ReadRequest {
         token,
         stream,
         from: from.into(),
-        until: range.map_or(from.into(), |(_, end)| end),
+        until: damage.unwrap_or(end).into(),
         bytes_max: ByteCount(scaled_in_tests(512 << 10, 300)),
         first_whole: true,
         entries_max: scaled_in_tests(4_096, 3),
-    }
+    })
+}
+
+/// True if the read has failed on damage that is now waiting for a repair. Catch-up then goes on up
+/// to the damage, and waits there.
+fn has_found_damage(stream: StreamId, done: &ReadDone, seat: &mut Seat<'_>) -> bool {
+    let Err(JournalError::Lost { first, .. }) = done.result else {
+        return false;
+    };
+    seat.partitions.collect_damage(seat.journal);
+    seat.partitions.damaged_at(stream, first.into()).is_some()
 }
 
 fn nonempty(piece: Bytes) -> Option<Bytes> {

@@ -5,7 +5,9 @@ use crate::base::random::Random;
 use crate::base::{NodeId, ShardId};
 use crate::cluster::metadata_log::MetadataError;
 use crate::cluster::{Belonging, Metadata, MetadataLog, QuorumLog, Recovery};
-use crate::journal::{EntryHead, Index, Journal, JournalError, Replay, Settings, StreamId};
+use crate::journal::{
+    EntryHead, Index, Journal, JournalError, LostRange, Replay, Settings, StreamId,
+};
 use crate::log::Partitions;
 use crate::runtime::Boot;
 use crate::shard::api::requests::Requests;
@@ -53,6 +55,9 @@ impl Shard {
             return Err(ShardError::NotListed { shard: boot.shard });
         }
         let mut partitions = Partitions::new(config.partitions, boot.now);
+        if config.cluster.is_some() {
+            partitions.track_damage();
+        }
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
         partitions.note_damage(&journal);
         // Without them, the high watermarks are unknown until the replicas have been compared.
@@ -268,6 +273,10 @@ impl Replay for Watched<'_> {
 
     fn lost(&mut self, stream: StreamId, end: Index) {
         self.partitions.lost(stream, end);
+    }
+
+    fn damaged(&mut self, lost: LostRange) {
+        self.partitions.damaged(lost);
     }
 
     fn progress(&mut self, done: u32, all: u32) {

@@ -17,7 +17,7 @@ use crate::cluster::{
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::Journal;
-use crate::replication::{FOLLOWER_RATE, Frame, LEADER_RATE, Replicator, Seat, Wish};
+use crate::replication::{FOLLOWER_RATE, Frame, LEADER_RATE, Repairer, Replicator, Seat, Wish};
 use crate::runtime::{Actions, BlockPool};
 use crate::shares::SHARES_TOPIC;
 use crate::txn::TRANSACTIONS_TOPIC;
@@ -28,7 +28,7 @@ use super::clients::callers::Callers;
 use super::config::ShardConfig;
 use super::config::cluster::ClusterConfig;
 use super::connection::peer_frames::First;
-use super::health::Journals;
+use super::health::{Journals, REPAIR};
 use super::machine::Shard;
 use super::message::{Message, Outcome};
 use super::peers::awaited::Waiting;
@@ -51,6 +51,7 @@ const RETURN_WAIT: Span = Span::seconds(1);
 pub struct Nodes {
     pub peers: Peers,
     pub replicator: Replicator,
+    pub(super) repairer: Repairer,
     pub(super) txn_links: TxnLinks,
     pub(super) journals: Journals,
     /// The registration was refused for now.
@@ -97,6 +98,7 @@ impl Nodes {
             comings: Comings::of(shard),
             peers: Peers::new(config.node, shard, cluster, pool),
             replicator,
+            repairer: Repairer::default(),
             txn_links: TxnLinks::default(),
             journals: Journals::default(),
             must_register: false,
@@ -467,7 +469,8 @@ impl Shard {
             Wish::Resign { set, epoch, to } => {
                 tracing::error!(
                     ?set,
-                    "this disk has lost records: they are got from other nodes"
+                    "this disk has lost records, so another replica takes over; they are repaired \
+                     once every node runs this version"
                 );
                 let by = to;
                 Command::DistrustLeader { set, epoch, by }
@@ -504,6 +507,7 @@ impl Nodes {
             }
             // It is not known yet with whom this node belongs.
             (Some(&LETTER), None) => true,
+            (Some(&REPAIR), _) => self.repairer.on_frame(node, &frame.slice(1..)),
             _ => Frame::decode(frame)
                 .is_some_and(|frame| self.replicator.hear(node, frame, &mut seat, now)),
         }

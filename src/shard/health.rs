@@ -1,15 +1,23 @@
 //! A shard whose journal takes nothing says so to the cluster, and others lead in its place until
-//! it is well again. Shard 0 speaks for all shards of its node.
+//! it is well again. Shard 0 speaks for all shards of its node. A shard that has lost records
+//! repairs them from other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use crate::base::{ByteCount, ShardId, Span, Ticks};
 use crate::cluster::{LEVEL, NodeState};
-use crate::replication::{Health, Pulse};
+use crate::replication::{Health, Pulse, RepairContext};
 use crate::shard::api::calls::Call;
 
+use super::connection::peer_frames::First;
 use super::machine::Shard;
 use super::message::Message;
+use super::partitions::damage::report_repairs;
+
+/// The first byte of a message of a repair.
+pub(super) const REPAIR: u8 = First::Repair as u8;
 
 /// What the cluster has not taken over is said again after this.
 const SAY_WAIT: Span = Span::seconds(1);
@@ -46,13 +54,38 @@ fn is_news(before: Option<u8>, now: Option<u8>) -> bool {
 }
 
 impl Shard {
+    /// Takes repairs further and answers those of other replicas, once per turn.
+    pub(super) fn repair(&mut self) {
+        let (now, owner) = (self.turn.now, &mut self.owner);
+        let Some(nodes) = &mut self.nodes else {
+            return;
+        };
+        match self.metadata.known().filter(|_| self.metadata.is_current) {
+            Some(metadata) => {
+                let mut context = RepairContext {
+                    journal: &mut owner.journal,
+                    partitions: &mut owner.partitions,
+                    replicator: &mut nodes.replicator,
+                    metadata,
+                    now,
+                };
+                (nodes.repairer).advance(&mut owner.follower_reads, &mut context);
+                report_repairs(&nodes.repairer.take_events(), metadata);
+            }
+            None => nodes.repairer.decline_requests(),
+        }
+        for (node, mut pieces) in nodes.repairer.take_frames() {
+            pieces.insert(0, Bytes::from_static(&[REPAIR]));
+            nodes.peers.send_to(node, pieces, now.ticks);
+        }
+    }
+
     /// Several times a second.
     pub(super) fn judge_journal(&mut self) {
         let now = self.turn.now.ticks;
         let Some(nodes) = &mut self.nodes else {
             return;
         };
-        nodes.replicator.mend(&self.owner.seat());
         let journal = &self.owner.journal;
         let room = journal.disk_space().map(|space| steps_of(space.usable));
         if let Some(room) = room.filter(|room| is_news(nodes.journals.room, *room)) {

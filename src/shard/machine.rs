@@ -329,6 +329,7 @@ impl Shard {
         self.go_on_compacting();
         self.settle_metadata();
         if self.nodes.is_some() {
+            self.repair();
             self.tend_if_alarmed();
             self.send_refusals();
             self.answer_inquiries();

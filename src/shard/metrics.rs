@@ -147,5 +147,6 @@ impl Shard {
         }
         out.push(Reading::whole(&TRUNCATED, self.owner.partitions.truncated));
         nodes.replicator.readings(self.turn.now.ticks, out);
+        nodes.repairer.readings(&self.owner.partitions, out);
     }
 }

@@ -1,13 +1,15 @@
 //! Periodic work of a shard, every `TICK_WAIT`: retention and its clock, compaction, journal
-//! cleaning, expiry of offsets.
+//! cleaning, the scrub, expiry of offsets.
 
 use crate::base::limits::TICK_WAIT;
 use crate::base::{ByteCount, Span, WallMs};
 use crate::cluster::{Command, Metadata, SetId};
+use crate::journal::ScrubSettings;
 use crate::log::{ClockNews, RetentionClock, RetentionTime, SetNumber, Witnesses};
 use crate::shard::api::calls::Call;
 
 use super::machine::Shard;
+use super::partitions::damage::report_scrub;
 use super::timers::Timer;
 
 /// The fewest partitions that one tick checks: with few partitions each is checked more often.
@@ -48,6 +50,7 @@ impl Shard {
         }
         self.set_tick();
         self.life.ticks += 1;
+        self.scrub();
         let Some(time) = self.judge_clock() else {
             return;
         };
@@ -64,6 +67,22 @@ impl Shard {
         self.owner.journal.survey();
         self.coordinator.tick(time.at, &mut self.turn);
         self.transactions.tick(time.at, &mut self.turn);
+    }
+
+    /// Gives the scrub its budget, and logs the damage that it has found and no repair deals with.
+    fn scrub(&mut self) {
+        let broker = self.metadata.in_force(&self.config);
+        let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
+        let settings = ScrubSettings {
+            interval: Span::millis(number("log.scrub.interval.ms")),
+            bytes_per_second_max: number("log.scrub.max.bytes.per.second")
+                .div_ceil(self.config.shards.len().max(1) as u64),
+        };
+        let mut found = self.owner.journal.scrub(settings, self.turn.now);
+        found.retain(|lost| self.nodes.is_none() || lost.stream.is_internal());
+        if let Some(known) = self.metadata.known() {
+            report_scrub(&found, known);
+        }
     }
 
     /// One partition follows the other.

@@ -45,6 +45,8 @@ OURS_ONLY = {
         "leader.replication.throttled.rate": UNTOLD,
         "listener.ids.max": OWN,
         "listener.layout": OWN,
+        "log.scrub.interval.ms": OWN,
+        "log.scrub.max.bytes.per.second": OWN,
         "metrics": OWN,
         "metrics.allow.remote": OWN,
         "peer.secret.file": OWN,

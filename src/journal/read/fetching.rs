@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::base::limits::READ_TRIES;
+use crate::journal::damage::LostRange;
 use crate::journal::entry::Slice;
 use crate::journal::error::JournalError;
 use crate::journal::index::book::{Book, hold, release};
@@ -11,7 +12,7 @@ use crate::journal::requests::{CLEANING, PASSING, ReadDone, ReadToken};
 use crate::runtime::{DiskError, DiskOutput};
 
 use super::plan::Place;
-use super::ranges::{Range, Source, Waiting, block_of, cover, file_of};
+use super::ranges::{Range, Source, Waiting, block_of, cover, cover_within, file_of};
 use super::reads::{Purpose, Reads};
 use super::windows::{Found, WindowId};
 
@@ -37,6 +38,39 @@ impl Reads {
             };
             places.push((place, source));
         }
+        self.wait_for(shelf, token, places, ranges)
+    }
+
+    /// As `fetch`, but takes from memory only what is not written yet, and reads nothing that lies
+    /// between the payloads.
+    pub(super) fn fetch_from_device(
+        &mut self,
+        shelf: &mut Shelf<'_>,
+        token: ReadToken,
+        rows: Vec<Place>,
+    ) -> Option<ReadDone> {
+        let mut ranges: Vec<Range> = Vec::new();
+        let mut places = Vec::with_capacity(rows.len());
+        for place in rows {
+            let is_stored = place.start() < self.unwritten_from && !place.row.is_hole();
+            let source = match shelf.cache.get(place.start(), place.row.length) {
+                Some(bytes) if !is_stored => Source::Memory(bytes),
+                _ => Source::Disk(cover_within(&mut ranges, shelf.book, &place, 0)),
+            };
+            places.push((place, source));
+        }
+        self.wait_for(shelf, token, places, ranges)
+    }
+
+    /// Starts the reads of the ranges that are not in memory. Some: there are none.
+    #[inline]
+    fn wait_for(
+        &mut self,
+        shelf: &mut Shelf<'_>,
+        token: ReadToken,
+        places: Vec<(Place, Source)>,
+        ranges: Vec<Range>,
+    ) -> Option<ReadDone> {
         let missing = ranges.iter().filter(|range| range.bytes.is_none()).count();
         let waiting = Waiting {
             token,
@@ -205,6 +239,9 @@ impl Reads {
             self.windows.refuse(id);
         }
         if waiting.again + 1 >= READ_TRIES {
+            if let Err(JournalError::Lost { file, at, .. }) = result {
+                self.note_lost(token, LostRange::of_payload(place.row.head(), file, at));
+            }
             return Some(ReadDone { token, result });
         }
         let place = *place;

@@ -4,7 +4,8 @@
 use std::cmp::Reverse;
 
 use crate::base::Position;
-use crate::journal::entry::{Index, StreamId};
+use crate::journal::damage::LostRange;
+use crate::journal::entry::{EntryHead, Index, Slice, StreamId};
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{Row, SegmentPosition};
 use crate::journal::format::pages::PageId;
@@ -14,7 +15,7 @@ use crate::journal::index::cache::PageCache;
 use crate::journal::index::parts::Part;
 use crate::journal::index::streams::Stream;
 use crate::journal::index::unfold::{FoldId, Unfolded};
-use crate::journal::requests::{CLEANING, ReadRequest, ReadToken, SearchRequest};
+use crate::journal::requests::{CLEANING, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
 
 /// A row and where its payload lies.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +31,14 @@ impl Place {
         SegmentPosition {
             segment: self.segment,
             at: self.at,
+        }
+    }
+
+    /// The entry as a read of rows returns it.
+    pub fn without_payload(&self) -> Slice {
+        Slice {
+            head: self.row.head(),
+            payload: bytes::Bytes::new(),
         }
     }
 }
@@ -63,6 +72,8 @@ pub enum Stop {
     Missing(PageId),
     /// This part is folded, and was not taken apart yet.
     Folded(FoldId),
+    /// These entries have no rows, or a gap marker in their place.
+    Lost(LostRange),
     Error(JournalError),
 }
 
@@ -102,19 +113,11 @@ impl<'a> View<'a> {
     }
 
     fn plan(&self, request: &ReadRequest) -> Result<Vec<Place>, Stop> {
-        let stream = self.book.streams.get(request.stream);
-        let stream = stream.ok_or(JournalError::OutOfRange)?;
-        if request.from < stream.first || request.from > stream.end {
-            return Err(JournalError::OutOfRange.into());
-        }
+        let stream = self.stream_of(request)?;
         let mut places: Vec<Place> = Vec::new();
         let mut has_payload = false; // Holes alone are no answer: they have no records.
-        let mut left = request.bytes_max.0;
-        let mut next = request.from;
-        let mut gap = None;
-        let start = stream
-            .parts
-            .partition_point(|part| part.end <= request.from);
+        let (mut left, mut next, mut gap) = (request.bytes_max.0, request.from, None);
+        let start = stream.parts.partition_point(|part| part.end <= next);
         // The cleaner carries what there is, unless more may be there than is known now: then the
         // gap is its answer too, and it leaves the segment alone.
         let passes = request.token == CLEANING && !self.has_holes(stream.parts.get(start));
@@ -137,6 +140,10 @@ impl<'a> View<'a> {
                     gap = Some(place);
                     return false;
                 }
+                if place.row.is_hole() && ends_at_hole(request, &place) {
+                    gap = Some(place).filter(|place| place.row.count > 0);
+                    return false;
+                }
                 let whole = !has_payload && request.first_whole;
                 if u64::from(place.row.length) > left && !whole {
                     return false;
@@ -149,7 +156,10 @@ impl<'a> View<'a> {
             });
             match walked {
                 Ok(true) => {}
-                Ok(false) => return self.up_to_gap(request, (places, has_payload), gap),
+                Ok(false) if gap.is_some() && !has_payload => {
+                    return Err(self.lost(stream, next, gap));
+                }
+                Ok(false) => return Ok(places),
                 // What is known is enough for an answer; the next read brings the rest.
                 Err(_) if has_payload => return Ok(places),
                 Err(stop) => return Err(stop),
@@ -157,9 +167,16 @@ impl<'a> View<'a> {
         }
         let ends_early = next < request.until.min(stream.end) && !passes;
         if !has_payload && ends_early {
-            return Err(self.lost(request, stream.end, None));
+            return Err(self.lost(stream, next, None));
         }
         Ok(places)
+    }
+
+    /// Returns the stream of a read, if it has the first index.
+    fn stream_of(&self, request: &ReadRequest) -> Result<&'a Stream, JournalError> {
+        let stream = self.book.streams.get(request.stream);
+        let stream = stream.filter(|it| (it.first..=it.end).contains(&request.from));
+        stream.ok_or(JournalError::OutOfRange)
     }
 
     fn has_holes(&self, part: Option<&Part>) -> bool {
@@ -167,28 +184,24 @@ impl<'a> View<'a> {
         segment.is_some_and(|segment| segment.has_holes)
     }
 
-    /// What lies before a gap; none of it: the gap is the answer.
-    fn up_to_gap(
-        &self,
-        request: &ReadRequest,
-        (places, has_payload): (Vec<Place>, bool),
-        gap: Option<Place>,
-    ) -> Result<Vec<Place>, Stop> {
-        match gap {
-            Some(behind) if !has_payload => Err(self.lost(request, behind.row.first, Some(behind))),
-            Some(_) | None => Ok(places),
-        }
-    }
-
-    /// No entry holds what was asked for, though entries were given there up to `end`.
-    fn lost(&self, request: &ReadRequest, end: Index, behind: Option<Place>) -> Stop {
+    /// Describes the range from `first` on that has no entries. `behind` is the next row, which may
+    /// be a gap marker at `first`.
+    fn lost(&self, stream: &Stream, first: Index, behind: Option<Place>) -> Stop {
         let number = behind.map_or(self.horizon.segment, |place| place.segment);
         let segment = self.book.segments.get(&number);
-        Stop::Error(JournalError::Lost {
+        let next = behind.map(|place| place.row.head());
+        let marker = next.filter(|head| head.first <= first);
+        let end = marker
+            .map(|head| head.end())
+            .or(next.map(|head| head.first));
+        Stop::Lost(LostRange {
+            stream: stream.id,
+            first,
+            end: end.unwrap_or(stream.end),
+            row: marker,
+            term: next.map(|head| head.term),
             file: segment.map_or(SUPERBLOCK_FILE, |segment| segment.file),
             at: Position(behind.map_or(0, |place| u64::from(place.at))),
-            first: request.from,
-            end,
         })
     }
 
@@ -241,6 +254,7 @@ impl<'a> View<'a> {
                         Some(time) => place.row.time_max >= time,
                         None => place.row.time_max > known(&best),
                     };
+                    let better = better && place.row.time_max != EntryHead::GAP_TIME;
                     if better {
                         best = Some(place);
                     }
@@ -257,6 +271,13 @@ impl<'a> View<'a> {
         }
         Ok(best)
     }
+}
+
+/// True if nothing of this hole is asked for, or if it is a gap marker and the read is not one that
+/// takes rows as they are.
+fn ends_at_hole(request: &ReadRequest, hole: &Place) -> bool {
+    let is_marker = hole.row.time_max == EntryHead::GAP_TIME;
+    hole.row.count == 0 || is_marker && !matches!(request.token, CLEANING | ROWS_ONLY)
 }
 
 /// As they lie for the first entry of a `time`. For the largest time those with larger ones first,

@@ -84,13 +84,19 @@ pub struct Waiting {
 
 /// The range that covers `place`, made or made longer if none does.
 pub fn cover(ranges: &mut Vec<Range>, book: &Book, place: &Place) -> usize {
+    cover_within(ranges, book, place, RANGE_GAP_MAX)
+}
+
+/// As `cover`; a range grows over at most `gap_max` bytes that are not wanted.
+#[inline]
+pub fn cover_within(ranges: &mut Vec<Range>, book: &Book, place: &Place, gap_max: u64) -> usize {
     let start = place.at / UNIT as u32 * UNIT as u32;
     let end = (place.at + place.row.length.max(1)).next_multiple_of(UNIT as u32);
     if let Some(last) = ranges.last_mut() {
         let close = last.window.is_none()
             && last.segment == place.segment
             && start >= last.start
-            && u64::from(start) <= u64::from(last.end) + RANGE_GAP_MAX
+            && u64::from(start) <= u64::from(last.end) + gap_max
             && u64::from(end.max(last.end) - last.start) <= RANGE_BYTES_MAX;
         if close {
             last.end = last.end.max(end);

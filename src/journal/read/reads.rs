@@ -4,18 +4,23 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
 use crate::base::{ByteCount, IdMap, Position};
+use crate::journal::damage::LostRange;
 use crate::journal::error::JournalError;
+use crate::journal::format::group::SegmentPosition;
 use crate::journal::format::pages::PageId;
 use crate::journal::index::book::{Book, bunch_place, hold, release};
 use crate::journal::index::cache::{PageCache, Shelf};
 use crate::journal::index::rescan::Rescan;
 use crate::journal::index::unfold::{FoldId, Unfolded, Unfolding};
-use crate::journal::requests::{CLEANING, ReadDone, Settings};
+use crate::journal::requests::{CLEANING, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
 use crate::runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
-use super::plan::{Asked, Stop, View};
+use super::plan::{Asked, Place, Stop, View};
 use super::ranges::{CheckShare, Waiting, block_of, file_of};
 use super::windows::{WindowId, Windows};
+
+/// Ranges that are kept until the caller takes them. Further ones are found again by the next read.
+const LOST_MAX: usize = 1_024;
 
 /// What an operation of a read is for.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +51,14 @@ pub struct Reads {
     /// Reads that were answered from memory alone, and those that had to wait.
     pub hits: u64,
     pub misses: u64,
+    /// Reads that failed on damage; the ranges, until the caller takes them; those of the scrub.
+    pub damaged: u64,
+    pub lost: Vec<LostRange>,
+    pub lost_in_scrub: Vec<LostRange>,
+    /// The end of the scrub's read.
+    pub scrubbed: Option<ReadDone>,
+    /// Groups from here on may not be on the device yet. Set before a read that bypasses the cache.
+    pub unwritten_from: SegmentPosition,
     pub(super) expecting: HashMap<WindowId, Vec<(u64, usize)>>,
     pub(super) waiting: HashMap<u64, Waiting>,
     pub(super) next: u64,
@@ -73,6 +86,11 @@ impl Reads {
             windows: Windows::new(settings.segment_bytes),
             hits: 0,
             misses: 0,
+            damaged: 0,
+            lost: Vec::new(),
+            lost_in_scrub: Vec::new(),
+            scrubbed: None,
+            unwritten_from: SegmentPosition::default(),
             near_segments: near as u32,
             tail_missed: false,
             pages: PageCache::default(),
@@ -101,15 +119,28 @@ impl Reads {
             return None;
         }
         let token = asked.token();
+        let mut horizon = shelf.horizon;
+        if token == ROWS_ONLY {
+            // The rows of the open group are in the index already.
+            horizon.at = u32::MAX;
+        }
         loop {
             let view = View {
                 book: shelf.book,
                 pages: &self.pages,
                 unfolded: &self.unfolded,
-                horizon: shelf.horizon,
+                horizon,
             };
             let result = match view.answer(&mut asked) {
-                Ok(places) => return self.fetch(shelf, token, places),
+                Ok(places) => match token {
+                    ROWS_ONLY => Ok(places.iter().map(Place::without_payload).collect()),
+                    VERIFY | SCRUB => return self.fetch_from_device(shelf, token, places),
+                    _ => return self.fetch(shelf, token, places),
+                },
+                Err(Stop::Lost(lost)) => {
+                    self.note_lost(token, lost);
+                    Err(lost.into())
+                }
                 Err(Stop::Error(error)) => Err(error),
                 Err(Stop::Missing(id)) => {
                     self.want(shelf, id, asked);
@@ -123,6 +154,17 @@ impl Reads {
                 }
             };
             return Some(ReadDone { token, result });
+        }
+    }
+
+    /// Records the range that a read has failed on.
+    pub(super) fn note_lost(&mut self, token: ReadToken, lost: LostRange) {
+        self.damaged += 1;
+        if self.lost.len() < LOST_MAX {
+            self.lost.push(lost);
+        }
+        if token == SCRUB && self.lost_in_scrub.len() < LOST_MAX {
+            self.lost_in_scrub.push(lost);
         }
     }
 
@@ -290,10 +332,10 @@ impl Reads {
     }
 
     pub(super) fn finish(&mut self, done: ReadDone) {
-        if done.token == CLEANING {
-            self.cleaning = Some(done);
-        } else {
-            self.finished.push(done);
+        match done.token {
+            CLEANING => self.cleaning = Some(done),
+            SCRUB => self.scrubbed = Some(done),
+            _ => self.finished.push(done),
         }
     }
 

@@ -28,7 +28,7 @@ impl View<'_> {
         };
         let mut visit_row = |mut row: Row, at: u32| {
             let segment = part.segment;
-            row.clip(row.first, part.end);
+            row.clip(part.first, part.end);
             // An entry that reaches beyond its part was cut.
             let is_meant = row.end() > from && row.end() <= part.end;
             !is_meant || visit(Place { row, segment, at })

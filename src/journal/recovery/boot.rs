@@ -159,6 +159,7 @@ impl BootReader<'_> {
             };
             match stop {
                 Stop::Error(error) => return Err(error),
+                Stop::Lost(lost) => return Err(lost.into()),
                 Stop::Missing(id) => index.read(id)?,
                 Stop::Folded(id) => {
                     let stream = index.book.streams.get(id.stream);

@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::base::{Position, is_planted};
-use crate::journal::damage::Damage;
+use crate::journal::damage::{Damage, LostRange};
 use crate::journal::entry::{Index, Sequence, StreamId};
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{Kind, Row};
@@ -223,6 +223,10 @@ impl<'a> Rebuild<'a> {
             };
             if matches!(seen.row.kind, Kind::Entry | Kind::Checkpoint | Kind::Cut) {
                 self.proven.insert(seen.row.stream);
+            }
+            if seen.spoilt && seen.row.kind.is_data() {
+                let (head, at) = (seen.row.head(), Position(u64::from(seen.at)));
+                replay.damaged(LostRange::of_payload(head, source.file.file, at));
             }
             if self.saved.contains_key(&seen.row.stream) {
                 if self.is_newest(source, seen) {

@@ -12,6 +12,7 @@ mod gone;
 mod idle;
 mod medium;
 mod relaxed;
+mod replacing;
 mod rewriting;
 mod serve;
 mod space;

@@ -229,6 +229,11 @@ impl<M: Machine> World<M> {
         self.seats[usize::from(shard.0)].machine.as_ref()
     }
 
+    /// The same, for a test that changes the machine's state between two events.
+    pub fn machine_mut(&mut self, shard: ShardId) -> Option<&mut M> {
+        self.seats[usize::from(shard.0)].machine.as_mut()
+    }
+
     pub fn is_up(&self) -> bool {
         self.seats.iter().all(|seat| seat.machine.is_some())
     }

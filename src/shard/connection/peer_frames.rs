@@ -15,6 +15,7 @@ pub enum First {
     Join = 71,
     SentAway = 72,
     Fragment = 73,
+    Repair = 80,
     VerifyAt = 88,
     Ask = 96,
     Answer = 97,

@@ -21,6 +21,9 @@ const LOAD_RETRY: Span = Span::seconds(1);
 /// Before it is looked again whether the last records are committed.
 const COMMIT_WAIT: Span = Span::millis(10);
 
+/// The delay before a partition is tried again that waits for a repair.
+const REPAIR_WAIT: Span = Span::millis(10);
+
 /// The partitions of one internal topic that are coordinated here.
 #[derive(Debug)]
 pub struct Loader {
@@ -32,8 +35,8 @@ pub struct Loader {
     ends: BTreeMap<u32, Offset>,
     /// Partitions that are not loaded yet.
     loading: VecDeque<u32>,
-    /// The next offset to read of the first of them.
-    load_at: Option<Offset>,
+    /// The next offset to read, of those of them that were begun.
+    positions: BTreeMap<u32, Offset>,
     /// Slices that are being read, and of which partition.
     reads: IdMap<Token, u32>,
 }
@@ -71,7 +74,7 @@ impl Loader {
             streams: BTreeMap::new(),
             ends: BTreeMap::new(),
             loading: VecDeque::new(),
-            load_at: None,
+            positions: BTreeMap::new(),
             reads: IdMap::default(),
         }
     }
@@ -113,9 +116,7 @@ impl Loader {
                 (false, true) => {
                     self.streams.remove(&partition);
                     self.ends.remove(&partition);
-                    if self.loading.front() == Some(&partition) {
-                        self.load_at = None;
-                    }
+                    self.positions.remove(&partition);
                     self.loading.retain(|other| *other != partition);
                     // What is being read of it is not for the next partition.
                     self.reads.retain(|_, other| *other != partition);
@@ -142,17 +143,22 @@ impl Loader {
                 self.loading.pop_front();
                 continue;
             };
-            let from = self.load_at.unwrap_or(facts.log_start);
-            self.load_at = Some(from);
+            if owner.partitions.is_incomplete(stream) {
+                self.loading.rotate_left(1);
+                turn.timers.set(turn.now.ticks + REPAIR_WAIT, self.timer);
+                break;
+            }
+            let from = *self.positions.entry(partition).or_insert(facts.log_start);
             if from < facts.high_watermark {
                 self.read(partition, stream, from, turn);
             } else if facts.high_watermark < facts.end {
                 // A former leader may have acknowledged it. That is known soon.
+                self.loading.rotate_left(1);
                 turn.timers.set(turn.now.ticks + COMMIT_WAIT, self.timer);
                 break;
             } else {
                 self.loading.pop_front();
-                self.load_at = None;
+                self.positions.remove(&partition);
                 self.ends.insert(partition, from);
                 loaded.push(partition);
             }
@@ -206,7 +212,7 @@ impl Loader {
     ) -> Option<Slice> {
         let partition = self.reads.remove(&token)?;
         let topic = self.topic;
-        let from = self.load_at.unwrap_or(Offset(0));
+        let from = self.positions.get(&partition).copied().unwrap_or_default();
         let (mut wait, mut slice) = (Span(0), None);
         let next = match parts.into_iter().next() {
             Some((_, Ok(part))) => {
@@ -221,7 +227,15 @@ impl Loader {
                 if end > from { end } else { from.plus(1) }
             }
             Some((_, Err(LogError::OffsetOutOfRange { start, .. }))) if start > from => start,
-            // The record was acknowledged and is lost; the ones after it are still loaded.
+            // The next record is damaged, and another replica may have it. Loading without it would
+            // take committed offsets back. The other partitions are loaded meanwhile.
+            Some((_, Err(LogError::NotLeader))) => {
+                self.loading.retain(|other| *other != partition);
+                self.loading.push_back(partition);
+                wait = REPAIR_WAIT;
+                from
+            }
+            // No replica has the record; the ones after it are still loaded.
             Some((_, Err(LogError::Journal(error @ JournalError::Checksum { .. })))) => {
                 tracing::error!(
                     ?error,
@@ -246,7 +260,7 @@ impl Loader {
             }
             None => from,
         };
-        self.load_at = Some(next);
+        self.positions.insert(partition, next);
         turn.timers.set(turn.now.ticks + wait, self.timer);
         slice
     }

@@ -51,7 +51,7 @@ impl LogReports {
         };
         let sets: Vec<&ReplicaSet> = known.sets().map(|set| &**set).filter(is_local).collect();
         let report = |set: &ReplicaSet| {
-            let logs = partitions.histories(SetNumber(set.id.0));
+            let logs = partitions.stored_histories(SetNumber(set.id.0));
             let (epoch, end) = (set.epoch, LogEnd::of(known.set_load(set.id), &logs));
             let set = set.id;
             LogReport { set, epoch, end }

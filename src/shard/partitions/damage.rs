@@ -1,12 +1,13 @@
-//! Logs damaged records, found by recovery or by a fetch: once each, with the partition, the
-//! offsets and what to do about it.
+//! Logs damaged records, found by recovery, a fetch or the scrub, and their repairs: once each,
+//! with the partition, the offsets and what to do about it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::{NodeId, ShardId};
 use crate::cluster::Metadata;
-use crate::journal::{Damage, JournalError, StreamId};
+use crate::journal::{Damage, JournalError, LostRange, StreamId};
 use crate::log::LogError;
+use crate::replication::RepairEvent;
 
 use super::Owner;
 
@@ -17,6 +18,8 @@ const REPORTED_MAX: usize = 10_000;
 
 const ADVICE: &str = "the records before and after are served; a fetch of damaged offsets gets \
     CORRUPT_MESSAGE: seek the consumer past them, or delete the records up to them (DeleteRecords)";
+
+const REPAIR: &str = "they are copied from other replicas where there are any";
 
 /// Damaged ranges that a fetch has logged, by topic, partition and the offset after the range:
 /// clients retry, and each range is logged once.
@@ -31,8 +34,13 @@ impl Owner {
             return;
         }
         let names = names(known);
+        let is_repaired = known.nodes().count() > 1;
         for damage in damage {
-            report_one(damage, &names);
+            report_one(damage, &names, if is_repaired { REPAIR } else { ADVICE });
+        }
+        if is_repaired {
+            // Each partition gets its own line, from the repair.
+            return;
         }
         if let Some(names) = list(partitions.cut_short(), &names) {
             tracing::error!(
@@ -76,6 +84,84 @@ impl Owner {
                 "a fetch found damaged records; {ADVICE}"
             );
         }
+    }
+}
+
+/// Logs the outcomes of repairs.
+pub fn report_repairs(events: &[RepairEvent], known: &Metadata) {
+    if events.is_empty() {
+        return;
+    }
+    let names = names(known);
+    for event in events {
+        match event {
+            RepairEvent::Repaired {
+                stream,
+                first,
+                end,
+                source,
+            } => tracing::warn!(
+                partition = name_of(*stream, &names),
+                first = first.0,
+                last = end.0 - 1,
+                from_node = source.0,
+                "repaired damaged records with a copy from another replica; check this disk"
+            ),
+            RepairEvent::Waiting {
+                stream,
+                first,
+                silent,
+            } => tracing::warn!(
+                partition = name_of(*stream, &names),
+                first = first.0,
+                nodes = ?silent.iter().map(|node| node.0).collect::<Vec<_>>(),
+                "damaged records wait for a repair: no replica that answers has them; bring the \
+                 other nodes back"
+            ),
+            RepairEvent::Gap { stream, range } => tracing::error!(
+                partition = name_of(*stream, &names),
+                first = range.first.0,
+                last = range.end.0 - 1,
+                seek_to = range.end.0,
+                "records are lost: no replica has an intact copy; {ADVICE}"
+            ),
+            RepairEvent::EndUnconfirmed { stream, end } => tracing::error!(
+                partition = name_of(*stream, &names),
+                end = end.0,
+                "damage on several disks may have destroyed the last records of this partition; \
+                 it goes on after the last record that any replica has"
+            ),
+        }
+    }
+}
+
+/// Logs damage that the scrub has found, and that no other replica can repair.
+pub fn report_scrub(found: &[LostRange], known: &Metadata) {
+    if found.is_empty() {
+        return;
+    }
+    let names = names(known);
+    for lost in found {
+        let (file, at) = (format!("{:08}.journal", lost.file.0), lost.at.0);
+        if lost.stream.is_internal() {
+            tracing::error!(
+                file,
+                at,
+                "the scrub found damaged metadata: a single node may not start again, so copy its \
+                 topics elsewhere first; a node of a cluster gets it from the others at its next \
+                 start"
+            );
+            continue;
+        }
+        tracing::error!(
+            partition = name_of(lost.stream, &names),
+            first = lost.first.0,
+            last = lost.end.0 - 1,
+            seek_to = lost.end.0,
+            file,
+            at,
+            "the scrub found damaged records; {ADVICE}"
+        );
     }
 }
 
@@ -130,7 +216,7 @@ pub fn report_lost_changes() {
     );
 }
 
-fn report_one(damage: &Damage, names: &BTreeMap<StreamId, String>) {
+fn report_one(damage: &Damage, names: &BTreeMap<StreamId, String>, advice: &str) {
     let offsets = damage.streams.iter().map(|(stream, end, next)| {
         let name = name_of(*stream, names);
         format!("{name} offsets {} to {}", end.0, next.0 - 1)
@@ -142,7 +228,7 @@ fn report_one(damage: &Damage, names: &BTreeMap<StreamId, String>) {
         gone = damage.gone,
         groups = damage.last.0 - damage.first.0 + 1,
         missing = offsets.join(", "),
-        "acknowledged records in the journal are damaged; {ADVICE}"
+        "acknowledged records in the journal are damaged; {advice}"
     );
 }
 

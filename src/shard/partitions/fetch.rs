@@ -128,9 +128,8 @@ impl Owner {
         };
         match self.journal.read(request) {
             Some(done) => {
-                let (journal, stream) = (&self.journal, part.stream);
-                self.partitions.note_read(journal, stream, &done.result);
-                let result = done.result.map_err(LogError::Journal);
+                let translate = |error| self.partitions.read_error(part.stream, error);
+                let result = done.result.map_err(translate);
                 Begun::Ended(result.map(|batches| self.with_batches(fetched, batches)))
             }
             None => {
@@ -203,14 +202,12 @@ impl Owner {
         let Some(gather) = self.reads.fetches.get(&id) else {
             return;
         };
-        if let Ok(fetched) = &gather.parts[index].1 {
-            let (journal, stream) = (&self.journal, fetched.plan.stream);
-            self.partitions.note_read(journal, stream, &done.result);
-        }
         let read = match (done.result, &gather.parts[index].1) {
             (Ok(batches), Ok(fetched)) => Ok(self.with_batches(fetched.clone(), batches)),
-            (Err(error), _) => Err(LogError::Journal(error)),
-            (Ok(_), Err(error)) => Err(*error),
+            (Err(error), Ok(fetched)) => {
+                Err(self.partitions.read_error(fetched.plan.stream, error))
+            }
+            (_, Err(error)) => Err(*error),
         };
         let Some(gather) = self.reads.fetches.get_mut(&id) else {
             return;

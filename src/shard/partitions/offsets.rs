@@ -4,7 +4,7 @@
 //! `Budget` allows.
 
 use crate::journal::{ReadDone, StreamId};
-use crate::log::{Isolation, LogError, OffsetPlan, OffsetSpec, RecordSearch, SearchPlan};
+use crate::log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch, SearchPlan};
 use crate::shard::message::{OffsetAsk, Outbox, QueryPart, QueryResult};
 
 use super::Owner;
@@ -75,8 +75,10 @@ impl Owner {
         done: ReadDone,
         out: &mut Outbox,
     ) {
-        match begin(plan, done) {
-            Ok(search) => {
+        let translate = |error| self.partitions.read_error(plan.stream, error);
+        match done.result.map_err(translate) {
+            Ok(slices) => {
+                let search = plan.look_into(slices.first());
                 self.long_searches.push_back(LongSearch {
                     reply,
                     index,
@@ -106,9 +108,4 @@ impl Owner {
                 .search_finished(first.reply, first.index, found, out);
         }
     }
-}
-
-fn begin(plan: SearchPlan, done: ReadDone) -> Result<RecordSearch, LogError> {
-    let slices = done.result.map_err(LogError::Journal)?;
-    Ok(plan.look_into(slices.first()))
 }

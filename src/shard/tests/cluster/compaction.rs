@@ -212,6 +212,36 @@ fn a_deleted_key_does_not_come_back_with_a_disk_that_was_put_back() {
     assert!(!found.contains(&b"deleted".to_vec()), "{found:?}");
 }
 
+/// The damaged record is a tombstone that the other replicas have dropped, together with its key.
+#[test]
+fn a_deleted_key_does_not_come_back_with_a_repair_from_a_replica_that_has_compacted_further() {
+    let mut cluster = Cluster::formed(95);
+    cluster.create_compacted("0");
+    let stream = cluster.place(TOPIC, 0).stream;
+    let victim = (cluster.leads() + 1) % NODES;
+    let machine = cluster.net.world(victim).machine_mut(ShardId::ZERO);
+    // Without its clock the shard compacts nothing.
+    machine.expect("it is up").owner.retention = None;
+    cluster.write_one("a key", Some("deleted"));
+    cluster.pass(Span::seconds(1));
+    cluster.write_one("a key", None);
+    for round in 0..3 {
+        cluster.pass(Span::seconds(1));
+        cluster.write(20 * round..20 * (round + 1));
+        cluster.pass(Span::seconds(40));
+    }
+    assert_eq!(cluster.consume().len(), KEYS, "the tombstone was dropped");
+    let batches = cluster.stored_batches(victim, stream);
+    cluster.kill(victim);
+    cluster.flip_bit(victim, &batches[1], super::repair::IN_BATCH);
+
+    cluster.boot(victim);
+    cluster.until_repaired();
+
+    let found = cluster.values_on_disk(victim, stream);
+    assert!(!found.is_empty() && !found.contains(&b"deleted".to_vec()));
+}
+
 /// Its clients come to the others at the same moment as the news that it is gone.
 #[test]
 fn a_client_is_not_sent_back_to_a_leader_that_has_just_gone() {

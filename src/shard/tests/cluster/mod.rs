@@ -30,6 +30,7 @@ mod placing;
 mod planted;
 mod raising;
 mod random;
+mod repair;
 mod replicas;
 mod replication;
 mod scripted;

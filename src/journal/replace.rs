@@ -1,0 +1,158 @@
+//! Replacing entries that can not be read with copies from elsewhere, and the reads that go with
+//! it.
+//!
+//! A copy is staged as a `Moved` row, as the cleaner does, so the format on disk needs nothing new.
+//! The cleaner moves a part from its front; a damaged entry may lie anywhere. So the part is first
+//! divided at the entry, and the stream's state is staged: recovery must know the division before
+//! it replays the row.
+
+use crate::base::ByteCount;
+use crate::base::crc::crc32c;
+use crate::journal::format::group::{Kind, Row};
+use crate::journal::index::parts::Part;
+use crate::journal::index::unfold::FoldId;
+
+use super::damage::LostRange;
+use super::entry::{Index, Placed, Slice, StreamId};
+use super::error::JournalError;
+use super::journal::Journal;
+use super::requests::{ROWS_ONLY, ReadDone, ReadRequest, Snapshots, VERIFY};
+
+/// Rows that one `read_rows` returns at most.
+const ROWS_MAX: usize = 4_096;
+
+impl Journal {
+    /// Returns the ranges that reads of any caller, the cleaner and the scrub among them, have
+    /// failed on since the last call.
+    pub fn take_lost(&mut self) -> Vec<LostRange> {
+        std::mem::take(&mut self.reads.lost)
+    }
+
+    /// Returns where the last stored entry of `stream` ends. That is below the stream's end if its
+    /// last entries are lost, or may be.
+    pub fn stored_end(&self, stream: StreamId) -> Option<Index> {
+        let stream = self.writer.book.streams.get(stream)?;
+        let last = stream.parts.last().map(|part| part.end);
+        Some(last.unwrap_or(stream.first).max(stream.first))
+    }
+
+    /// Reads the entry at `from` from the device, even if it is cached. The read has the token
+    /// `VERIFY`; otherwise as `read`.
+    pub fn verify(&mut self, stream: StreamId, from: Index) -> Option<ReadDone> {
+        self.reads.unwritten_from = self.writer.unwritten_from();
+        self.read(ReadRequest {
+            token: VERIFY,
+            stream,
+            from,
+            until: Index(i64::MAX),
+            bytes_max: ByteCount(0),
+            first_whole: true,
+            entries_max: 1,
+        })
+    }
+
+    /// Reads the heads of entries without their payloads, staged ones included. The read has the
+    /// token `ROWS_ONLY`; otherwise as `read`.
+    pub fn read_rows(&mut self, stream: StreamId, from: Index, until: Index) -> Option<ReadDone> {
+        self.read(ReadRequest {
+            token: ROWS_ONLY,
+            stream,
+            from,
+            until,
+            bytes_max: ByteCount(u64::MAX),
+            first_whole: true,
+            entries_max: ROWS_MAX,
+        })
+    }
+
+    /// Stores `copies`, consecutive entries of one stream, in the place of whatever the stream has
+    /// at their indexes. No other entry changes. The copies can be read at once, and are durable
+    /// with the write group that is returned.
+    ///
+    /// # Errors
+    /// `OutOfRange`: the copies are not consecutive, or lie outside of the stream. `Busy`: the
+    /// range must be read first, which loads the index of old segments; `verify` does that. After
+    /// `Busy` or `Full` the first copies may have been stored.
+    pub fn replace(
+        &mut self,
+        copies: &[Slice],
+        snapshots: &dyn Snapshots,
+    ) -> Result<Placed, JournalError> {
+        let (Some(first), Some(last)) = (copies.first(), copies.last()) else {
+            return Err(JournalError::OutOfRange);
+        };
+        let (stream, from, until) = (first.head.stream, first.head.first, last.head.end());
+        let (start, end) = self.range(stream).ok_or(JournalError::OutOfRange)?;
+        let are_consecutive = copies
+            .windows(2)
+            .all(|pair| pair[1].head.stream == stream && pair[0].head.end() == pair[1].head.first);
+        if !are_consecutive || first.head.end() <= start || until > end {
+            return Err(JournalError::OutOfRange);
+        }
+        // What the cleaner has read refers to the parts as they are now.
+        self.cleaner.cut();
+        self.unfold_range(stream, from, until)?;
+        self.divide_at(stream, from, until);
+        self.writer.stage_state(snapshots, stream)?;
+        let staged = copies.iter().try_for_each(|copy| self.stage_copy(copy));
+        let group = self.writer.newest_staged();
+        if self.writer.has_open_rows() {
+            // Rows of an open group can not be read.
+            self.writer.seal_group();
+        }
+        staged.map(|()| Placed { group })
+    }
+
+    /// Replaces the folded parts in a range with their pieces, which the last read has looked up.
+    fn unfold_range(
+        &mut self,
+        stream: StreamId,
+        from: Index,
+        until: Index,
+    ) -> Result<(), JournalError> {
+        let book = &mut self.writer.book;
+        let is_folded = |it: &&Part| it.older.is_some() && it.first < until && from < it.end;
+        while let Some(known) = book.streams.get(stream)
+            && let Some((number, part)) = (0..).zip(&known.parts).find(|(_, it)| is_folded(it))
+        {
+            let pieces = self.reads.unfolded.get(&FoldId::of(stream, part));
+            let pieces = pieces.ok_or(JournalError::Busy)?.to_vec();
+            book.replace(stream, number, pieces);
+        }
+        Ok(())
+    }
+
+    /// Makes a part begin at `from`, and notes that the segments with the range keep stale rows.
+    fn divide_at(&mut self, stream: StreamId, from: Index, until: Index) {
+        let book = &mut self.writer.book;
+        let Some(known) = book.streams.get_mut(stream) else {
+            return;
+        };
+        let parts = known.parts.iter();
+        for part in parts.filter(|it| it.first < until && from < it.end) {
+            known.left_below = known.left_below.max(part.segment + 1);
+            // The cleaner may try the segment again.
+            self.cleaner.stuck.retain(|it| *it != part.segment);
+        }
+        if let Some(number) = known.part_at(from)
+            && known.parts[number].first < from
+        {
+            let pieces = known.parts[number].divided(from).to_vec();
+            book.replace(stream, number, pieces);
+        }
+    }
+
+    fn stage_copy(&mut self, copy: &Slice) -> Result<(), JournalError> {
+        let head = &copy.head;
+        let row = Row {
+            time_max: head.time_max,
+            note: head.note,
+            term: head.term,
+            count: head.count,
+            length: copy.payload.len() as u32,
+            body_sum: crc32c(&copy.payload),
+            ..Row::bare(Kind::Moved, head.stream, head.first)
+        };
+        self.writer.put(&row, &[], &copy.payload, None).map(drop)
+    }
+}

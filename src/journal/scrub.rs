@@ -1,0 +1,176 @@
+//! The scrub: reads every stored entry from the device at a bounded rate, so that damage is found
+//! while other replicas still have good copies.
+//!
+//! It goes through the streams in turn, one read at a time. Its position is not stored: after a
+//! start it begins where the wall clock says a pass would be by now, so a process that restarts
+//! more often than once per interval still covers everything.
+
+use crate::base::limits::ALIGN_BYTES;
+use crate::base::{ByteCount, Now, Span, Ticks};
+use crate::journal::cleaning::cleaner::weight;
+use crate::journal::index::book::Book;
+use crate::journal::read::plan::Asked;
+use crate::journal::read::reads::Reads;
+use crate::journal::write::writer::Writer;
+
+use super::entry::{Index, Slice, StreamId};
+use super::error::JournalError;
+use super::requests::{ReadRequest, SCRUB, ScrubSettings};
+
+/// Bounds of one read.
+const READ_BYTES: ByteCount = ByteCount::mib(1);
+const READ_ENTRIES_MAX: usize = 64;
+/// A journal too small for reads of `READ_BYTES` is scrubbed in this many steps per pass.
+const STEPS_PER_PASS: f64 = 1_000.0;
+/// Streams that one turn looks at, and reads that it starts.
+const STEPS_PER_TURN: usize = 256;
+/// A pause of the process gives no more I/O budget than this time would.
+const BURST_MAX: Span = Span::seconds(10);
+
+/// What is left to read of one stream. Entries appended during the visit wait for the next pass.
+#[derive(Clone, Copy, Debug)]
+struct Visit {
+    stream: StreamId,
+    from: Index,
+    until: Index,
+}
+
+/// Position and budgets of the scrub.
+#[derive(Debug, Default)]
+pub struct Scrub {
+    /// The slot of the next stream to visit. None before the first read.
+    next_slot: Option<u32>,
+    visit: Option<Visit>,
+    /// There is budget left: `step` is to be called in every turn.
+    pub is_active: bool,
+    is_reading: bool,
+    last_tick: Option<Ticks>,
+    /// Stored bytes by which the scrub is behind its schedule.
+    due_bytes: f64,
+    /// Bytes that the device may still be asked for until the next tick.
+    io_bytes: f64,
+    /// Since the journal was opened.
+    pub read_bytes: u64,
+    pub passes: u64,
+}
+
+impl Scrub {
+    /// Grants the budgets for the time since the last tick.
+    pub fn tick(&mut self, book: &Book, settings: ScrubSettings, now: Now) {
+        let last = self.last_tick.replace(now.ticks).unwrap_or(now.ticks);
+        if settings.interval.0 == 0 {
+            (self.due_bytes, self.io_bytes) = (0.0, 0.0);
+            return;
+        }
+        let elapsed = now.ticks.since(last).0;
+        let stored = book.segments.values().map(|it| it.live_bytes).sum::<u64>() as f64;
+        let share = elapsed as f64 / settings.interval.0 as f64;
+        self.due_bytes = (self.due_bytes + stored * share).min(stored);
+        let seconds = elapsed.min(BURST_MAX.0) as f64 / Span::seconds(1).0 as f64;
+        self.io_bytes = self.io_bytes.min(0.0) + settings.bytes_per_second_max as f64 * seconds;
+        let step = (stored / STEPS_PER_PASS).clamp(1.0, READ_BYTES.0 as f64);
+        self.is_active |= self.due_bytes >= step;
+        if self.is_active && self.next_slot.is_none() {
+            let interval_ms = (settings.interval.0 / Span::millis(1).0).max(1);
+            let phase = (now.wall.0.unsigned_abs() % interval_ms) as f64 / interval_ms as f64;
+            self.seek(book, (stored * phase) as u64);
+        }
+    }
+
+    /// Takes the result of the last read, and starts the next one if the budgets allow.
+    pub fn step(&mut self, writer: &mut Writer, reads: &mut Reads) {
+        for _ in 0..STEPS_PER_TURN {
+            if let Some(done) = reads.scrubbed.take() {
+                self.on_read(done.result);
+            }
+            if self.is_reading {
+                return;
+            }
+            if self.due_bytes <= 0.0 || self.io_bytes <= 0.0 {
+                self.is_active = false;
+                return;
+            }
+            let Some(request) = self.next_request(&writer.book) else {
+                self.visit_next(&writer.book);
+                continue;
+            };
+            self.is_reading = true;
+            reads.unwritten_from = writer.unwritten_from();
+            reads.scrubbed = reads.begin(&mut writer.shelf(), Asked::Read(request));
+        }
+    }
+
+    /// Moves to the entry that has about `skipped` stored bytes before it.
+    fn seek(&mut self, book: &Book, mut skipped: u64) {
+        self.next_slot = Some(0);
+        for slot in 0..book.streams.slots() {
+            let Some(stream) = book.streams.at(slot) else {
+                continue;
+            };
+            for part in &stream.parts {
+                if let Some(rest) = skipped.checked_sub(part.live_bytes()) {
+                    skipped = rest;
+                    continue;
+                }
+                let share = skipped as f64 / part.live_bytes() as f64;
+                let inside = (part.end.0 - part.first.0) as f64 * share;
+                self.next_slot = Some(slot + 1);
+                self.visit = Some(Visit {
+                    stream: stream.id,
+                    from: Index(part.first.0 + inside as i64),
+                    until: stream.end,
+                });
+                return;
+            }
+        }
+    }
+
+    fn visit_next(&mut self, book: &Book) {
+        let slot = self.next_slot.unwrap_or(0);
+        if slot >= book.streams.slots() {
+            // The next pass begins with the next tick.
+            (self.next_slot, self.visit, self.io_bytes) = (Some(0), None, 0.0);
+            self.passes += 1;
+            return;
+        }
+        self.next_slot = Some(slot + 1);
+        self.visit = book.streams.at(slot).map(|stream| Visit {
+            stream: stream.id,
+            from: stream.first,
+            until: stream.end,
+        });
+    }
+
+    fn next_request(&self, book: &Book) -> Option<ReadRequest> {
+        let visit = self.visit?;
+        let stream = book.streams.get(visit.stream)?;
+        let (from, until) = (visit.from.max(stream.first), visit.until.min(stream.end));
+        let bytes_max = self.due_bytes.min(self.io_bytes) as u64;
+        (from < until).then_some(ReadRequest {
+            token: SCRUB,
+            stream: visit.stream,
+            from,
+            until,
+            bytes_max: ByteCount(bytes_max.min(READ_BYTES.0)),
+            first_whole: true,
+            entries_max: READ_ENTRIES_MAX,
+        })
+    }
+
+    fn on_read(&mut self, result: Result<Vec<Slice>, JournalError>) {
+        self.is_reading = false;
+        let next = match &result {
+            Ok(slices) => slices.last().map(|last| last.head.end()),
+            // `Reads` has recorded the range.
+            Err(JournalError::Lost { end, .. }) => Some(*end),
+            Err(_) => None,
+        };
+        let slices = result.unwrap_or_default();
+        let bytes: u64 = slices.iter().map(weight).sum();
+        self.read_bytes += bytes;
+        self.due_bytes -= bytes as f64;
+        // Direct I/O reads whole pages around each payload.
+        self.io_bytes -= (bytes + ALIGN_BYTES.0 * slices.len().max(1) as u64) as f64;
+        self.visit = (self.visit.zip(next)).map(|(visit, from)| Visit { from, ..visit });
+    }
+}

@@ -1,0 +1,505 @@
+//! The offsets of this shard's partitions that its disk can not return, and their replacement with
+//! copies from other replicas. `replication::repair` fetches the copies.
+//!
+//! There are two kinds. A *damaged range* has known bounds: a payload fails its checksum, or rows
+//! are missing between others. A *lost tail* has none: recovery lost a write group with its table,
+//! so the partition may have had records after its last stored one, and the journal has moved its
+//! end far beyond them. Only the lost tail is ever truncated, and it holds no record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::admit::NOBODY;
+use super::error::LogError;
+use super::offset::Offset;
+use super::partition::Partition;
+use super::partitions::Partitions;
+use super::replicated::{History, SetNumber};
+use super::resync::{CompactionState, Resync};
+use crate::base::{Position, Ticks};
+use crate::journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
+use crate::runtime::FileId;
+
+/// Damaged ranges that one shard keeps track of. Further ones are found again by a later read.
+const RANGES_MAX: usize = 100_000;
+
+/// What the search for a good copy has come to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepairStatus {
+    /// No replica has been asked yet.
+    Found,
+    /// No replica that answered has a copy, and some did not answer.
+    Waiting,
+    /// Every replica has answered, and none has a copy.
+    Gap,
+}
+
+/// Offsets of one partition that can not be read here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamagedRange {
+    pub first: Offset,
+    pub end: Offset,
+    /// The batch, if only its payload is damaged.
+    pub row: Option<EntryHead>,
+    /// As in `LostRange`.
+    pub term: Option<Term>,
+    pub status: RepairStatus,
+    /// The replicas are not asked again before this time.
+    pub retry_at: Ticks,
+    pub resync: Option<Resync>,
+}
+
+/// The damage of all partitions of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    /// The node belongs to a cluster. A single node has no other copy, and keeps none of this.
+    pub is_tracked: bool,
+    /// Every node of the cluster knows gap markers.
+    pub may_send_gaps: bool,
+    /// By stream and first offset. The ranges of one stream do not overlap.
+    ranges: BTreeMap<(StreamId, Offset), DamagedRange>,
+    /// Where the stored records end in each partition with a lost tail.
+    pub lost_tails: BTreeMap<StreamId, Offset>,
+    /// See `rebuild`.
+    pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
+}
+
+impl DamagedRange {
+    /// True if the records can be read, and are replaced only for a resync.
+    pub fn is_intact(&self) -> bool {
+        self.resync.is_some_and(|resync| resync.is_intact)
+    }
+}
+
+impl From<LostRange> for DamagedRange {
+    fn from(lost: LostRange) -> Self {
+        Self {
+            first: lost.first.into(),
+            end: lost.end.into(),
+            row: lost.row,
+            term: lost.term,
+            status: RepairStatus::Found,
+            retry_at: Ticks(0),
+            resync: None,
+        }
+    }
+}
+
+impl Damage {
+    fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = &DamagedRange> {
+        let all = (stream, Offset(i64::MIN))..=(stream, Offset(i64::MAX));
+        self.ranges.range(all).map(|(_, range)| range)
+    }
+
+    fn range_at(&self, stream: StreamId, offset: Offset) -> Option<&DamagedRange> {
+        let ((own, _), range) = self.ranges.range(..=(stream, offset)).next_back()?;
+        (*own == stream && offset < range.end).then_some(range)
+    }
+
+    fn next_after(&self, stream: StreamId, offset: Offset) -> Option<Offset> {
+        let ((own, first), _) = self.ranges.range((stream, offset.plus(1))..).next()?;
+        (*own == stream).then_some(*first)
+    }
+
+    /// Records a failed read. A range that is known already keeps its status.
+    pub fn note(&mut self, lost: LostRange) {
+        let (stream, first) = (lost.stream, Offset::from(lost.first));
+        let known = self.range_at(stream, first);
+        let known = known.filter(|known| !known.is_intact());
+        let is_known = known.is_some_and(|known| lost.row.is_none() || known.row.is_some());
+        let is_full = known.is_none() && self.ranges.len() >= RANGES_MAX;
+        if is_known || is_full || !self.is_tracked || stream.is_internal() {
+            return;
+        }
+        let mut end = Offset::from(lost.end);
+        if let Some(next) = self
+            .next_after(stream, first)
+            .filter(|_| lost.row.is_none())
+        {
+            end = end.min(next);
+        }
+        self.remove(stream, first, end);
+        let range = DamagedRange { end, ..lost.into() };
+        self.ranges.insert((stream, first), range);
+    }
+
+    pub fn range_mut(&mut self, stream: StreamId, first: Offset) -> Option<&mut DamagedRange> {
+        self.ranges.get_mut(&(stream, first))
+    }
+
+    /// Adds the pieces of `range` that no known range covers. Returns true if there are any.
+    pub fn insert_between(&mut self, stream: StreamId, range: DamagedRange) -> bool {
+        let (mut first, before) = (range.first, self.ranges.len());
+        while first < range.end {
+            if let Some(known) = self.range_at(stream, first) {
+                first = known.end;
+                continue;
+            }
+            let next = self.next_after(stream, first);
+            let end = next.map_or(range.end, |next| next.min(range.end));
+            let piece = DamagedRange {
+                first,
+                end,
+                ..range
+            };
+            self.ranges.insert((stream, first), piece);
+        }
+        self.ranges.len() > before
+    }
+
+    /// Takes `from..until` out of the stream's ranges.
+    pub fn remove(&mut self, stream: StreamId, from: Offset, until: Offset) {
+        let lowest = self.range_at(stream, from).map_or(from, |it| it.first);
+        let touched = self
+            .ranges
+            .range((stream, lowest)..(stream, until.max(lowest)));
+        let touched: Vec<DamagedRange> = touched.map(|(_, range)| *range).collect();
+        for range in touched {
+            self.ranges.remove(&(stream, range.first));
+            for (first, end) in [(range.first, from), (until, range.end)] {
+                if first < end {
+                    let rest = DamagedRange {
+                        first,
+                        end,
+                        ..range
+                    };
+                    self.ranges.insert((stream, first), rest);
+                }
+            }
+        }
+    }
+
+    /// True if another node leads the partition, or it is replicated and incomplete. `led`: the
+    /// replica sets that are led here.
+    #[inline]
+    pub fn refuses_writes(&self, partition: &Partition, led: &BTreeSet<SetNumber>) -> bool {
+        let is_incomplete = || partition.set().is_some() && self.is_incomplete(partition.stream);
+        partition.is_led_elsewhere(led) || is_incomplete()
+    }
+
+    /// True if the partition's end, or its producer and transaction state, is not known.
+    pub fn is_incomplete(&self, stream: StreamId) -> bool {
+        self.lost_tails.contains_key(&stream) || self.rebuilds.contains_key(&stream)
+    }
+}
+
+impl Partitions {
+    /// Turns the tracking of damage on. To be called before the journal opens, on cluster nodes.
+    pub fn track_damage(&mut self) {
+        self.damage.is_tracked = true;
+    }
+
+    /// Takes over what recovery has found. To be called once, after the journal has opened.
+    pub fn note_damage(&mut self, journal: &Journal) {
+        if !self.damage.is_tracked {
+            return;
+        }
+        for damage in journal.damage() {
+            for (stream, first, end) in damage.streams.iter().copied() {
+                self.damage.note(LostRange {
+                    stream,
+                    first,
+                    end,
+                    row: None,
+                    term: None,
+                    file: damage.file,
+                    at: damage.at,
+                });
+            }
+        }
+        // The journal is asked, because a lost tail may be older than this start.
+        let tails = self.slots.iter().flatten().filter_map(|partition| {
+            let stored = Offset::from(journal.stored_end(partition.stream)?);
+            (stored < partition.end).then_some((partition.stream, stored))
+        });
+        self.damage.lost_tails = tails.collect();
+    }
+
+    /// Takes over the ranges that reads have failed on. Returns true if there were any.
+    pub fn collect_damage(&mut self, journal: &mut Journal) -> bool {
+        let found = journal.take_lost();
+        found.iter().for_each(|lost| self.damage.note(*lost));
+        !found.is_empty()
+    }
+
+    /// Returns true, once, if changes of the metadata or Raft votes may be lost. The node then gets
+    /// them from the other nodes.
+    pub fn take_metadata_cut_short(&mut self) -> bool {
+        std::mem::take(&mut self.metadata_cut_short)
+    }
+
+    /// Returns the partitions with any damage, and forgets the damage of deleted records.
+    pub fn damaged_streams(&mut self) -> Vec<StreamId> {
+        let (places, slots, damage) = (&self.places, &self.slots, &mut self.damage);
+        let find = |stream: &StreamId| slots[*places.get(stream)? as usize].as_ref();
+        damage.ranges.retain(|(stream, _), range| {
+            find(stream).is_some_and(|it| it.log_start < range.end && range.first < it.end)
+        });
+        damage.lost_tails.retain(|stream, _| find(stream).is_some());
+        damage.rebuilds.retain(|stream, _| find(stream).is_some());
+        let ranges = damage.ranges.keys().map(|(stream, _)| stream);
+        let all = ranges.chain(damage.lost_tails.keys());
+        let mut streams: Vec<StreamId> = all.chain(damage.rebuilds.keys()).copied().collect();
+        streams.sort_unstable();
+        streams.dedup();
+        streams
+    }
+
+    /// Returns the number of ranges that wait for a repair, and the number of gaps.
+    pub fn damage_counts(&self) -> (usize, usize) {
+        let ranges = &self.damage.ranges;
+        let gaps = ranges.values().filter(|it| it.status == RepairStatus::Gap);
+        let gaps = gaps.count();
+        (ranges.len() - gaps + self.damage.lost_tails.len(), gaps)
+    }
+
+    /// Returns the damaged range that holds `offset`.
+    pub fn damaged_at(&self, stream: StreamId, offset: Offset) -> Option<DamagedRange> {
+        self.damage.range_at(stream, offset).copied()
+    }
+
+    /// Returns where the next damaged range after `offset` begins. A read has to end there to get
+    /// the holes in front of it.
+    pub fn next_damage(&self, stream: StreamId, offset: Offset) -> Option<Offset> {
+        self.damage.next_after(stream, offset)
+    }
+
+    /// Returns the first offset of the next range that is due for an attempt. A resync goes first.
+    pub fn damage_due(&self, stream: StreamId, now: Ticks) -> Option<Offset> {
+        let partition = self.find(stream)?;
+        let ranges = || {
+            let all = self.damage.ranges_of(stream);
+            all.filter(|it| it.end > partition.log_start)
+        };
+        let is_due = |range: &&DamagedRange| range.retry_at <= now;
+        let resync = ranges().find(|it| it.is_intact());
+        let due = resync.or_else(|| ranges().find(is_due)).filter(is_due)?;
+        Some(due.first.max(partition.log_start))
+    }
+
+    /// True if the partition has damage that another replica may still repair.
+    pub fn has_repairable_damage(&self, stream: StreamId) -> bool {
+        let mut ranges = self.damage.ranges_of(stream);
+        self.damage.is_incomplete(stream) || ranges.any(|it| it.status != RepairStatus::Gap)
+    }
+
+    /// Records the outcome of an attempt for `from..until` of the range that holds `from`.
+    pub fn set_repair_status(
+        &mut self,
+        stream: StreamId,
+        (from, until): (Offset, Offset),
+        status: RepairStatus,
+        retry_at: Ticks,
+    ) {
+        let Some(range) = self.damaged_at(stream, from) else {
+            return;
+        };
+        let end = until.clamp(from.plus(1), range.end);
+        self.damage.remove(stream, range.first, end);
+        let tried = DamagedRange {
+            end,
+            status,
+            retry_at,
+            ..range
+        };
+        self.damage.ranges.insert((stream, range.first), tried);
+    }
+
+    /// Forgets the damage in `from..until`, which a read from the device has returned.
+    pub fn note_readable(&mut self, stream: StreamId, (from, until): (Offset, Offset)) {
+        self.damage.remove(stream, from, until);
+    }
+
+    /// Abandons the partition's resync, whose source does not answer. The next attempt plans
+    /// another.
+    pub fn abandon_resync(&mut self, stream: StreamId) {
+        self.damage.ranges.retain(|(own, _), range| {
+            *own != stream || range.resync.take().is_none_or(|it| !it.is_intact)
+        });
+    }
+
+    /// Stores `copies` in the place of the same offsets, which are damaged. `theirs` came with
+    /// them.
+    ///
+    /// # Errors
+    /// As `Journal::replace`.
+    pub fn repair(
+        &mut self,
+        journal: &mut Journal,
+        copies: &[Slice],
+        theirs: &CompactionState,
+    ) -> Result<(), JournalError> {
+        let (Some(first), Some(last)) = (copies.first(), copies.last()) else {
+            return Ok(());
+        };
+        let (stream, from) = (first.head.stream, Offset::from(first.head.first));
+        self.adopt_compaction(stream, (from, last.head.end().into()), theirs);
+        journal.replace(copies, self)?;
+        self.damage.remove(stream, from, last.head.end().into());
+        for copy in copies.iter().filter(|it| it.head.is_gap_marker()) {
+            self.note_gap_marker(&copy.head);
+        }
+        Ok(())
+    }
+
+    /// Records a gap marker that was stored here: another replica may have the records after all.
+    pub(super) fn note_gap_marker(&mut self, head: &EntryHead) {
+        self.damage.note(LostRange {
+            stream: head.stream,
+            first: head.first,
+            end: head.end(),
+            row: Some(*head),
+            term: Some(head.term),
+            file: FileId(0),
+            at: Position(0),
+        });
+    }
+
+    /// Returns the gap marker that stands for the damaged range at `from` on another replica.
+    pub fn gap_marker(&self, stream: StreamId, from: Offset) -> Option<Slice> {
+        let (range, partition) = (self.damage.range_at(stream, from)?, self.find(stream)?);
+        let mut starts = partition.epochs.iter().map(|known| known.start);
+        let epoch_end = starts.find(|start| *start > from).unwrap_or(range.end);
+        let count = range.end.min(epoch_end).0 - from.0;
+        let term = partition.epochs.at(from).map(Term::from).or(range.term);
+        let unknown = EntryHead {
+            stream,
+            first: from.into(),
+            term: term.unwrap_or_default(),
+            count: u32::try_from(count).unwrap_or(u32::MAX),
+            time_max: EntryHead::GAP_TIME,
+            note: NOBODY,
+            length: 0,
+        };
+        // A known row keeps its note, so the producer and transaction state stay right there.
+        let head = EntryHead {
+            time_max: EntryHead::GAP_TIME,
+            length: 0,
+            ..range.row.unwrap_or(unknown)
+        };
+        let payload = Bytes::new();
+        Some(Slice { head, payload })
+    }
+
+    /// True if a gap marker has the row of the batch that it stands for.
+    pub fn has_row(marker: &EntryHead) -> bool {
+        marker.note != NOBODY
+    }
+
+    /// Sets whether gap markers may be sent: a node of an older version would take one for a hole
+    /// that compaction has left.
+    pub fn allow_gap_markers(&mut self, is_allowed: bool) {
+        self.damage.may_send_gaps = is_allowed;
+    }
+
+    /// True if a follower that needs the record at `from` has to wait for a repair. It gets a gap
+    /// marker instead once no reachable replica has the record, and repairs that by itself later.
+    /// A marker without the batch's row would spoil its state, so that needs a confirmed gap.
+    pub fn catch_up_waits_at(&self, stream: StreamId, from: Offset) -> bool {
+        self.damage.range_at(stream, from).is_some_and(|range| {
+            let may_pass = match range.status {
+                RepairStatus::Found => false,
+                RepairStatus::Waiting => range.row.is_some(),
+                RepairStatus::Gap => true,
+            };
+            !(may_pass && self.damage.may_send_gaps)
+        })
+    }
+
+    /// Translates the error of a client's read. CORRUPT_MESSAGE is final for consumers, so they get
+    /// a retriable error for as long as another replica may have the records.
+    pub fn read_error(&self, stream: StreamId, error: JournalError) -> LogError {
+        if let JournalError::Lost { first, .. } = error
+            && self.is_shared(stream)
+        {
+            let range = self.damage.range_at(stream, first.into());
+            if range.is_none_or(|range| range.status != RepairStatus::Gap) {
+                return LogError::NotLeader;
+            }
+        }
+        LogError::Journal(error)
+    }
+
+    /// Returns where the stored records end, if the partition has a lost tail.
+    pub fn lost_tail(&self, stream: StreamId) -> Option<Offset> {
+        let from = *self.damage.lost_tails.get(&stream)?;
+        Some(from.max(self.find(stream)?.log_start))
+    }
+
+    /// Returns the history of the partition without its lost tail.
+    pub fn stored_history(&self, stream: StreamId) -> Option<History> {
+        let partition = self.find(stream)?;
+        let epochs = partition.epochs.iter().map(|it| (it.epoch, it.start));
+        let history = History {
+            stream,
+            start: partition.log_start,
+            end: partition.end,
+            epochs: epochs.collect(),
+        };
+        Some(self.without_lost_tail(history))
+    }
+
+    /// As `histories`, without lost tails.
+    pub fn stored_histories(&self, set: SetNumber) -> Vec<History> {
+        let all = self.histories(set).into_iter();
+        all.map(|history| self.without_lost_tail(history)).collect()
+    }
+
+    fn without_lost_tail(&self, mut history: History) -> History {
+        if let Some(from) = self.lost_tail(history.stream) {
+            history.end = from;
+            history.epochs.retain(|(_, start)| *start < from);
+        }
+        history
+    }
+
+    /// Truncates the lost tails of a set that another node leads: catch-up brings what was there.
+    ///
+    /// # Errors
+    /// The journal takes nothing now; the call can be repeated.
+    pub fn truncate_lost_tails(
+        &mut self,
+        journal: &mut Journal,
+        set: SetNumber,
+    ) -> Result<(), LogError> {
+        let streams = self.damage.lost_tails.keys().copied();
+        let streams: Vec<StreamId> = streams.filter(|it| self.set_of(*it) == Some(set)).collect();
+        for stream in streams {
+            self.truncate_lost_tail(journal, stream)?;
+            self.end_tail_repair(stream);
+        }
+        Ok(())
+    }
+
+    /// Moves the partition's end back to its last stored record. It stays incomplete until
+    /// `end_tail_repair`.
+    ///
+    /// # Errors
+    /// The journal takes nothing now.
+    pub fn truncate_lost_tail(
+        &mut self,
+        journal: &mut Journal,
+        stream: StreamId,
+    ) -> Result<(), LogError> {
+        let place = self.place(stream)?;
+        if let Some(from) = self.lost_tail(stream) {
+            journal.cut(stream, from.into())?;
+            self.cut_at(place, from);
+        }
+        Ok(())
+    }
+
+    /// Notes that the partition's stored records reach its end, though more may be missing.
+    pub fn continue_tail_repair(&mut self, stream: StreamId) {
+        if let Some(end) = self.find(stream).map(|partition| partition.end) {
+            self.damage.lost_tails.insert(stream, end);
+        }
+    }
+
+    /// Accepts the partition's end as it is. What is left of a lost tail is an ordinary damaged
+    /// range from now on.
+    pub fn end_tail_repair(&mut self, stream: StreamId) {
+        self.damage.lost_tails.remove(&stream);
+    }
+}

@@ -1,0 +1,119 @@
+//! Rebuilding a partition's leader epochs, producers and transactions after rows were lost.
+//!
+//! That state is a function of the rows in the log. If recovery misses some, what it derives from
+//! later rows is wrong: without an abort marker, the producer's next commit would publish the
+//! aborted records. So a copy of the state as it was before the first missing row is kept, and
+//! saved in checkpoints. It is advanced row by row as the rows are repaired, and replaces the
+//! partition's state once it reaches the log's end. Until then the partition serves no client.
+
+use super::damage::RepairStatus;
+use super::epochs::Epochs;
+use super::error::LogError;
+use super::offset::Offset;
+use super::partitions::{Partitions, partition_at};
+use super::replicated::SetNumber;
+use crate::journal::{Journal, Slice, StreamId};
+
+impl Partitions {
+    /// True if the partition is replicated and must not serve clients, because its end, or its
+    /// producer and transaction state, is not known before a repair.
+    pub fn is_incomplete(&self, stream: StreamId) -> bool {
+        self.damage.is_tracked && self.damage.is_incomplete(stream) && self.is_shared(stream)
+    }
+
+    /// # Errors
+    /// `NotLeader`, which clients retry, if the partition `is_incomplete`.
+    pub(super) fn check_complete(&self, stream: StreamId) -> Result<(), LogError> {
+        if self.is_incomplete(stream) {
+            return Err(LogError::NotLeader);
+        }
+        Ok(())
+    }
+
+    /// True if a partition of the set is incomplete. Its leader epochs may be wrong, so followers
+    /// must not truncate by them.
+    pub fn has_incomplete(&self, set: SetNumber) -> bool {
+        let damage = &self.damage;
+        let mut streams = damage.lost_tails.keys().chain(damage.rebuilds.keys());
+        streams.any(|stream| self.set_of(*stream) == Some(set))
+    }
+
+    /// Keeps the partition's state, which covers the rows below `from`, unless an older one is
+    /// kept.
+    pub(super) fn begin_rebuild(&mut self, stream: StreamId, from: Offset) {
+        let is_due = self.damage.is_tracked && !self.damage.rebuilds.contains_key(&stream);
+        let Some(partition) = self.find(stream).filter(|_| is_due) else {
+            return;
+        };
+        let mut state = Box::new(partition.clone());
+        (state.end, state.log_start) = (from, partition.log_start.min(from));
+        state.epochs = Epochs::default();
+        for known in partition.epochs.iter().filter(|known| known.start < from) {
+            state.epochs.note(known.epoch, known.start);
+        }
+        self.damage.rebuilds.insert(stream, state);
+    }
+
+    /// Returns the offsets whose rows the rebuild needs next. None: there is no rebuild, it has
+    /// just ended, or it waits for a repair.
+    pub fn rows_to_replay(
+        &mut self,
+        journal: &mut Journal,
+        stream: StreamId,
+    ) -> Option<(Offset, Offset)> {
+        let partition = self.find(stream)?;
+        let (start, end) = (partition.log_start, partition.end);
+        loop {
+            let state = self.damage.rebuilds.get_mut(&stream)?;
+            state.begin_at(start);
+            let from = state.end;
+            if from >= end {
+                self.finish_rebuild(stream);
+                // A coordinator loads the partition after this, and reads the markers itself.
+                self.find_mut(stream)?.settle_transactions(&mut Vec::new());
+                journal.save_state(stream, self);
+                return None;
+            }
+            let missing = self.damaged_at(stream, from).filter(|it| it.row.is_none());
+            let Some(missing) = missing else {
+                return Some((from, self.next_damage(stream, from).unwrap_or(end)));
+            };
+            if missing.status != RepairStatus::Gap {
+                return None;
+            }
+            self.damage.rebuilds.get_mut(&stream)?.end = missing.end;
+        }
+    }
+
+    /// Advances the rebuild by the rows that `rows_to_replay` asked for.
+    pub fn replay_rows(&mut self, stream: StreamId, rows: &[Slice]) {
+        let Some(state) = self.damage.rebuilds.get_mut(&stream) else {
+            return;
+        };
+        for head in rows.iter().map(|row| &row.head) {
+            if (head.first..head.end()).contains(&state.end.into()) {
+                state.took(head, self.started);
+            }
+        }
+    }
+
+    /// Replaces the partition's state with the rebuilt one, which has reached the log's end.
+    pub(super) fn finish_rebuild(&mut self, stream: StreamId) {
+        let state = self.damage.rebuilds.remove(&stream);
+        let (Some(mut state), Ok(place)) = (state, self.place(stream)) else {
+            return;
+        };
+        let partition = partition_at(&mut self.slots, place);
+        assert!(
+            state.end >= partition.end,
+            "a rebuild ends early: {state:?} {partition:?}"
+        );
+        state.trim(partition.log_start);
+        let producers = partition.producers.len();
+        partition.epochs = state.epochs;
+        partition.producers = state.producers;
+        partition.transactions = state.transactions;
+        self.producer_count
+            .changed(producers, &mut partition.producers);
+    }
+}

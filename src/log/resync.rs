@@ -1,0 +1,136 @@
+//! Repair in compacted partitions, where replicas hold different versions of the same offsets.
+//!
+//! Each replica compacts at its own time, and mixing two versions can bring a deleted key back. The
+//! source may have dropped a tombstone whose older value is still here; or it may have a value
+//! whose tombstone was dropped here. So the intact records on that side of the damage are
+//! *resynced* first: replaced with the same source's version. The damaged range comes last, so that
+//! a restart in between finds it again.
+
+use super::damage::{DamagedRange, RepairStatus};
+use super::offset::Offset;
+use super::partitions::Partitions;
+use super::transactions::Aborted;
+use crate::base::{NodeId, Ticks};
+use crate::journal::{Journal, Slice, StreamId};
+
+/// How far a replica has compacted a partition. All zero if the topic is not compacted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CompactionState {
+    /// Records below this offset have been compacted.
+    pub until: Offset,
+    /// Tombstones and markers below this offset may have been dropped.
+    pub forgotten: Offset,
+    /// The aborted transactions that reach into the batches which this state comes with. None if
+    /// the replica can not tell.
+    pub aborted: Option<Vec<Aborted>>,
+}
+
+/// The part that a range has in a resync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Resync {
+    pub source: NodeId,
+    /// The records can be read here. False: it is the damaged range that has caused the resync.
+    pub is_intact: bool,
+}
+
+impl Partitions {
+    /// Returns the state that goes to another replica with `batches`.
+    pub fn compaction_state(
+        &self,
+        journal: &Journal,
+        stream: StreamId,
+        batches: &[Slice],
+    ) -> CompactionState {
+        let (Some(compacted), Some(partition)) = (self.compacted.get(&stream), self.find(stream))
+        else {
+            return CompactionState::default();
+        };
+        let offsets = batches.first().zip(batches.last());
+        let aborted = offsets.zip(partition.transactions.as_ref());
+        let aborted = aborted.map_or_else(Vec::new, |((first, last), known)| {
+            known.aborted_in(first.head.first.into(), last.head.end().into())
+        });
+        CompactionState {
+            until: compacted.until,
+            forgotten: self.forgotten(journal, stream),
+            aborted: Some(aborted).filter(|_| !self.damage.is_incomplete(stream)),
+        }
+    }
+
+    /// Plans the resync that must precede storing `copy`, from `source`, in the damaged `range`.
+    /// Returns false if none is needed.
+    pub fn plan_resync(
+        &mut self,
+        journal: &Journal,
+        (range, copy): (&DamagedRange, &Slice),
+        (source, theirs): (NodeId, &CompactionState),
+    ) -> bool {
+        let stream = copy.head.stream;
+        let is_planned = range.resync.is_some_and(|it| it.source == source);
+        let partition = self.find(stream);
+        let Some(partition) = partition.filter(|_| !is_planned && range.row != Some(copy.head))
+        else {
+            return false;
+        };
+        let (start, end) = (partition.log_start, partition.end);
+        let own = self.compaction_state(journal, stream, &[]);
+        let before = (theirs.forgotten > range.first).then_some((own.until, range.first));
+        let after = (theirs.until < own.forgotten).then_some((range.end, own.forgotten));
+        let mut is_needed = false;
+        for (from, until) in before.into_iter().chain(after) {
+            let intact = DamagedRange {
+                first: from.max(start),
+                end: until.min(end),
+                row: None,
+                status: RepairStatus::Found,
+                retry_at: Ticks(0),
+                resync: Some(Resync {
+                    source,
+                    is_intact: true,
+                }),
+                ..*range
+            };
+            is_needed |= self.damage.insert_between(stream, intact);
+        }
+        if let Some(range) = self
+            .damage
+            .range_mut(stream, range.first)
+            .filter(|_| is_needed)
+        {
+            let is_intact = false;
+            range.resync = Some(Resync { source, is_intact });
+        }
+        is_needed
+    }
+
+    /// Takes over the source's state for `from..until`, before its batches are stored there. The
+    /// list of aborted transactions must name exactly those whose markers are in the log.
+    pub(super) fn adopt_compaction(
+        &mut self,
+        stream: StreamId,
+        (from, until): (Offset, Offset),
+        theirs: &CompactionState,
+    ) {
+        let Some(compacted) = self.compacted.get_mut(&stream) else {
+            return;
+        };
+        // The copies may hold records that compaction had removed here.
+        compacted.until = compacted.until.min(from);
+        compacted.forgotten = compacted.forgotten.max(theirs.forgotten.min(until));
+        let (Some(aborted), Ok(place)) = (&theirs.aborted, self.place(stream)) else {
+            return;
+        };
+        let rebuilt = self.damage.rebuilds.get_mut(&stream).map(|it| &mut **it);
+        for state in self.slots[place].iter_mut().chain(rebuilt) {
+            let end = state.end;
+            let known = state.transactions.get_or_insert_default();
+            known.aborted.retain(|it| !(from..until).contains(&it.last));
+            known
+                .aborted
+                .extend(aborted.iter().filter(|it| it.last < end));
+            known.aborted.sort_by_key(|it| it.last);
+            known.aborted.dedup_by_key(|it| it.last);
+            state.transactions.take_if(|known| known.is_empty());
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The two messages of a repair: the kind u8, then little-endian fields.
+
+use bytes::Bytes;
+
+use crate::cluster::quorum::{In, Out};
+use crate::journal::{Entry, EntryHead, Slice, StreamId};
+use crate::log::{Aborted, CompactionState, History, LeaderEpoch, Offset};
+
+const REQUEST: u8 = 1;
+const RESPONSE: u8 = 2;
+
+/// Asks a replica for its batches of a partition that begin below `until`, from the one that holds
+/// `from`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// Matches the response to the request.
+    pub id: u64,
+    pub stream: StreamId,
+    pub from: Offset,
+    pub until: Offset,
+}
+
+/// What a replica has of the partition.
+#[derive(Clone, Debug)]
+pub struct Offer {
+    /// Without a lost tail.
+    pub history: History,
+    pub high_watermark: Offset,
+    /// The replica may lead by its own metadata, and has lost no rows of the partition.
+    pub is_complete: bool,
+    pub compaction: CompactionState,
+    /// Consecutive; a gap marker where its copy is damaged too. Empty if it has no such offsets.
+    pub batches: Vec<Slice>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Message {
+    Request(Request),
+    /// `offer` is None if the replica can not tell now: it is starting, or its disk has failed.
+    Response {
+        id: u64,
+        offer: Option<Offer>,
+    },
+}
+
+impl Message {
+    /// Returns the pieces to be sent one after the other.
+    pub fn encode(&self) -> Vec<Bytes> {
+        let mut out = Out::default();
+        let mut payloads = Vec::new();
+        match self {
+            Self::Request(request) => {
+                out.u8(REQUEST);
+                out.u64(request.id);
+                out.u64(request.stream.0);
+                out.u64(request.from.0 as u64);
+                out.u64(request.until.0 as u64);
+            }
+            Self::Response { id, offer } => {
+                out.u8(RESPONSE);
+                out.u64(*id);
+                if let Some(offer) = offer {
+                    write_offer(offer, &mut out);
+                    let batches = offer.batches.iter().filter(|it| !it.payload.is_empty());
+                    payloads.extend(batches.map(|batch| batch.payload.clone()));
+                }
+            }
+        }
+        std::iter::once(out.0.into()).chain(payloads).collect()
+    }
+
+    /// Returns None if the bytes are malformed, or a batch does not match its checksum.
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        let mut bytes = In(frame);
+        let (kind, id) = (bytes.u8()?, bytes.u64()?);
+        let message = match kind {
+            REQUEST => Self::Request(Request {
+                id,
+                stream: StreamId(bytes.u64()?),
+                from: offset(&mut bytes)?,
+                until: offset(&mut bytes)?,
+            }),
+            RESPONSE if bytes.end().is_some() => Self::Response { id, offer: None },
+            RESPONSE => {
+                let offer = Some(read_offer(frame, &mut bytes)?);
+                Self::Response { id, offer }
+            }
+            _ => return None,
+        };
+        bytes.end().map(|()| message)
+    }
+}
+
+fn write_offer(offer: &Offer, out: &mut Out) {
+    let history = &offer.history;
+    out.u64(history.stream.0);
+    for offset in [history.start, history.end, offer.high_watermark] {
+        out.u64(offset.0 as u64);
+    }
+    out.u8(offer.is_complete.into());
+    out.u16(history.epochs.len() as u16);
+    for (epoch, start) in &history.epochs {
+        out.u32(epoch.0 as u32);
+        out.u64(start.0 as u64);
+    }
+    write_compaction(&offer.compaction, out);
+    let rows: Vec<u8> = offer.batches.iter().flat_map(Entry::row_of).collect();
+    out.bytes(&rows);
+}
+
+fn read_offer(frame: &Bytes, bytes: &mut In<'_>) -> Option<Offer> {
+    let stream = StreamId(bytes.u64()?);
+    let (start, end, high_watermark) = (offset(bytes)?, offset(bytes)?, offset(bytes)?);
+    let (is_complete, count) = (bytes.u8()? != 0, bytes.u16()?);
+    let epochs = (0..count).map(|_| Some((LeaderEpoch(bytes.u32()? as i32), offset(bytes)?)));
+    let epochs = epochs.collect::<Option<Vec<_>>>()?;
+    let compaction = read_compaction(bytes)?;
+    let mut batches: Vec<Slice> = Vec::new();
+    for row in bytes.bytes()?.chunks(Entry::ROW_BYTES) {
+        let payload = bytes.0.split_off(..Entry::payload_bytes(row)?)?;
+        let entry = Entry::received(row, payload)?;
+        let follows = batches.last().is_none_or(|it| it.head.end() == entry.first);
+        if entry.stream != stream || entry.first.0 < 0 || !follows {
+            return None;
+        }
+        let head = EntryHead {
+            stream,
+            first: entry.first,
+            term: entry.term,
+            count: entry.count,
+            time_max: entry.time_max,
+            note: entry.note,
+            length: payload.len() as u32,
+        };
+        let payload = frame.slice_ref(payload);
+        batches.push(Slice { head, payload });
+    }
+    let history = History {
+        stream,
+        start,
+        end,
+        epochs,
+    };
+    (start <= end).then_some(Offer {
+        history,
+        high_watermark,
+        is_complete,
+        compaction,
+        batches,
+    })
+}
+
+fn write_compaction(state: &CompactionState, out: &mut Out) {
+    out.u64(state.until.0 as u64);
+    out.u64(state.forgotten.0 as u64);
+    out.u8(state.aborted.is_some().into());
+    let aborted = state.aborted.as_deref().unwrap_or_default();
+    out.u32(aborted.len() as u32);
+    for one in aborted {
+        for number in [one.producer, one.first.0, one.last.0] {
+            out.u64(number as u64);
+        }
+    }
+}
+
+fn read_compaction(bytes: &mut In<'_>) -> Option<CompactionState> {
+    let (until, forgotten) = (offset(bytes)?, offset(bytes)?);
+    let (is_known, count) = (bytes.u8()? != 0, bytes.u32()?);
+    let aborted = (0..count).map(|_| {
+        Some(Aborted {
+            producer: bytes.u64()? as i64,
+            first: offset(bytes)?,
+            last: offset(bytes)?,
+        })
+    });
+    let aborted = aborted.collect::<Option<Vec<_>>>()?;
+    Some(CompactionState {
+        until,
+        forgotten,
+        aborted: is_known.then_some(aborted),
+    })
+}
+
+fn offset(bytes: &mut In<'_>) -> Option<Offset> {
+    i64::try_from(bytes.u64()?).ok().map(Offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::choice::tests::offer;
+    use super::*;
+    use crate::base::random::Random;
+
+    fn messages() -> [Message; 3] {
+        let request = Request {
+            id: 7,
+            stream: StreamId(16),
+            from: Offset(3),
+            until: Offset(9),
+        };
+        let offer = Some(offer(&[(1, 0), (4, 5)], 9, 3..7));
+        [
+            Message::Request(request),
+            Message::Response { id: 7, offer: None },
+            Message::Response { id: 7, offer },
+        ]
+    }
+
+    #[test]
+    fn a_message_survives_encoding_and_no_changed_bytes_make_decoding_panic() {
+        let mut random = Random::with_seed(3);
+        for message in messages() {
+            let bytes = message.encode().concat();
+
+            let decoded = Message::decode(&bytes.clone().into());
+
+            assert_eq!(format!("{decoded:?}"), format!("{:?}", Some(message)));
+            for _ in 0..2_000 {
+                let mut changed = bytes.clone();
+                random.spoil(&mut changed);
+                let _ = Message::decode(&changed.into());
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_that_was_changed_on_its_way_is_refused() {
+        let [.., response] = messages();
+        let mut bytes = response.encode().concat();
+
+        *bytes.last_mut().expect("a payload") ^= 1;
+
+        assert!(Message::decode(&bytes.into()).is_none());
+    }
+}

@@ -1,0 +1,157 @@
+//! The repair of one damaged range, from the failed read to the stored copy or the reported gap.
+
+use super::choice::Wanted;
+use super::message::{Offer, Request};
+use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
+use super::report::RepairEvent;
+use crate::base::{NodeId, Span};
+use crate::journal::{JournalError, Slice, StreamId};
+use crate::log::{DamagedRange, Offset, Partitions, RepairStatus};
+
+/// The delay before a gap is tried again: a device may return later what it refuses now.
+const GAP_RETRY_DELAY: Span = Span::seconds(60);
+
+impl Repairer {
+    /// Asks the other replicas if the own device has failed again at `from`.
+    pub(super) fn on_verified(
+        &mut self,
+        stream: StreamId,
+        from: Offset,
+        result: Result<Vec<Slice>, JournalError>,
+        context: &mut Context<'_>,
+    ) -> Option<Round> {
+        let partitions = &mut *context.partitions;
+        partitions.collect_damage(context.journal);
+        let range = partitions.damaged_at(stream, from)?;
+        let (readable_until, lost_until) = match &result {
+            Ok(entries) => (entries.last().map(|last| last.head.end()), None),
+            Err(JournalError::Lost { first, end, .. }) => (Some(*first), Some(*end)),
+            Err(_) => (None, None),
+        };
+        let readable_until = readable_until.map(Offset::from).filter(|it| *it > from);
+        let until = match readable_until {
+            Some(until) if !range.is_intact() => {
+                partitions.note_readable(stream, (range.first, until));
+                return None;
+            }
+            Some(until) => Some(until),
+            None => lost_until.map(Offset::from),
+        };
+        let wanted = until.map(|until| (from, until.min(range.end)));
+        let round = wanted.and_then(|wanted| self.ask_peers(stream, wanted, context));
+        if round.is_none() {
+            postpone(stream, &range, context);
+        }
+        round
+    }
+
+    /// Stores the first good copy that has come. Returns false if more offers are needed.
+    pub(super) fn on_range_offers(&mut self, round: &Round, context: &mut Context<'_>) -> bool {
+        let Request { stream, from, .. } = round.request;
+        let partitions = &mut *context.partitions;
+        let known = partitions.damaged_at(stream, from);
+        let Some((mut range, own)) = known.zip(partitions.stored_history(stream)) else {
+            return true;
+        };
+        range.end = range.end.min(round.request.until);
+        let wanted = Wanted {
+            own: &own,
+            range: &range,
+            from,
+            is_incomplete: partitions.is_incomplete(stream),
+        };
+        let chosen = range.resync.map(|resync| resync.source);
+        let offers = round.offers.iter();
+        let offers = offers.filter(|(node, _)| chosen.is_none_or(|it| it == *node));
+        let mut row_only = None;
+        for (source, offer) in offers.clone() {
+            let mut copies = wanted.same_batches(offer);
+            let good = copies.iter().take_while(|it| !it.head.is_gap_marker());
+            let good = good.count();
+            if good > 0 {
+                copies.truncate(good);
+                self.store((*source, offer), &copies, &range, context);
+                return true;
+            }
+            let first = copies.into_iter().next();
+            let marker = first.filter(|it| range.row.is_none() && Partitions::has_row(&it.head));
+            row_only = row_only.or(marker.map(|marker| (marker, &offer.compaction)));
+        }
+        if !round.is_over() {
+            return false;
+        }
+        let useless_until = offers.map(|(_, offer)| wanted.useless_until(offer)).min();
+        match (useless_until, row_only) {
+            // The source of a resync lacks these records, so they stay as they are here.
+            (Some(until), _) if range.is_intact() => {
+                partitions.note_readable(stream, (range.first, until));
+            }
+            _ if chosen.is_some() => partitions.abandon_resync(stream),
+            // The batch is damaged there too, but its row is enough for the partition's state.
+            (_, Some((marker, theirs))) => {
+                if (partitions.repair(context.journal, &[marker], theirs)).is_err() {
+                    postpone(stream, &range, context);
+                }
+            }
+            (until, None) => {
+                range.end = until.unwrap_or(range.end);
+                self.on_no_copy(round, range, context);
+            }
+        }
+        true
+    }
+
+    fn store(
+        &mut self,
+        (source, offer): (NodeId, &Offer),
+        copies: &[Slice],
+        range: &DamagedRange,
+        context: &mut Context<'_>,
+    ) {
+        let (partitions, theirs) = (&mut *context.partitions, &offer.compaction);
+        if partitions.plan_resync(context.journal, (range, &copies[0]), (source, theirs)) {
+            return;
+        }
+        let (first, last) = (copies[0].head, copies[copies.len() - 1].head);
+        match partitions.repair(context.journal, copies, theirs) {
+            Ok(()) if range.is_intact() => {}
+            Ok(()) => self.report.add(RepairEvent::Repaired {
+                stream: first.stream,
+                first: first.first.into(),
+                end: last.end().into(),
+                source,
+            }),
+            Err(_) => postpone(first.stream, range, context),
+        }
+    }
+
+    fn on_no_copy(&mut self, round: &Round, range: DamagedRange, context: &mut Context<'_>) {
+        let Request { stream, from, .. } = round.request;
+        let is_gap = round.silent.is_empty() || range.status == RepairStatus::Gap;
+        let (status, delay, event) = if is_gap {
+            let event = RepairEvent::Gap { stream, range };
+            (RepairStatus::Gap, GAP_RETRY_DELAY, event)
+        } else {
+            let (first, silent) = (from, round.silent.clone());
+            let event = RepairEvent::Waiting {
+                stream,
+                first,
+                silent,
+            };
+            (RepairStatus::Waiting, RETRY_DELAY, event)
+        };
+        let retry_at = context.now.ticks + delay;
+        let partitions = &mut *context.partitions;
+        partitions.set_repair_status(stream, (from, range.end), status, retry_at);
+        if status != range.status {
+            self.report.add(event);
+        }
+    }
+}
+
+/// Leaves the range as it is until the next attempt.
+fn postpone(stream: StreamId, range: &DamagedRange, context: &mut Context<'_>) {
+    let (offsets, retry_at) = ((range.first, range.end), context.now.ticks + RETRY_DELAY);
+    let partitions = &mut *context.partitions;
+    partitions.set_repair_status(stream, offsets, range.status, retry_at);
+}

@@ -1,0 +1,331 @@
+//! The repairs of one shard: which range comes next, and the steps from finding it to replacing it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use super::message::{Message, Offer, Request};
+use super::report::Report;
+use super::source::Source;
+use crate::base::{NodeId, Now, Span, Ticks};
+use crate::cluster::{Metadata, REPAIR_LEVEL, ReplicaSet, SetId};
+use crate::journal::{Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
+use crate::log::{LeaderEpoch, Offset, Partitions};
+use crate::replication::Replicator;
+
+/// How often the damage is looked through for attempts that are due.
+const SCAN_INTERVAL: Span = Span::millis(100);
+/// A replica with a link that has not answered by then counts as unreachable for this attempt.
+const RESPONSE_TIMEOUT: Span = Span::seconds(10);
+/// The delay before the next attempt, if a replica was unreachable or the journal was busy.
+pub(super) const RETRY_DELAY: Span = Span::millis(500);
+/// While repair is not available, a leader resigns at most this often for one replica set.
+const RESIGN_INTERVAL: Span = Span::seconds(10);
+/// Steps that one turn takes at most.
+const STEPS_PER_TURN: usize = 64;
+/// Messages that wait for the next turn at most. A peer has one request open at a time.
+const INBOX_MAX: usize = 1_024;
+
+/// What a repair works with, for the time of one call.
+pub struct Context<'a> {
+    pub journal: &'a mut Journal,
+    pub partitions: &'a mut Partitions,
+    pub replicator: &'a mut Replicator,
+    pub metadata: &'a Metadata,
+    pub now: Now,
+}
+
+/// One request to all other replicas of a partition.
+#[derive(Debug)]
+pub(super) struct Round {
+    pub request: Request,
+    deadline: Ticks,
+    pending: Vec<NodeId>,
+    /// Replicas that could not be reached, or could not tell.
+    pub silent: Vec<NodeId>,
+    pub offers: Vec<(NodeId, Offer)>,
+}
+
+/// What the work on a partition waits for.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// The own device, for the entry at this offset.
+    Verify(Offset),
+    /// The other replicas, for a damaged range.
+    FetchRange(Round),
+    /// The other replicas, for a lost tail.
+    FetchTail(Round),
+    /// The own journal, for rows to rebuild the partition's state from.
+    Replay,
+}
+
+#[derive(Debug)]
+struct Job {
+    stream: StreamId,
+    /// The step's result is dropped if the replica has changed its role, or truncated, meanwhile.
+    role: Option<(SetId, LeaderEpoch)>,
+    truncations: u64,
+    step: Step,
+}
+
+/// Repair state of one shard.
+#[derive(Debug, Default)]
+pub struct Repairer {
+    job: Option<Job>,
+    /// The result of the job's read of the own journal.
+    read: Option<ReadDone>,
+    /// Partitions with damage that the current scan has not finished with.
+    queue: VecDeque<StreamId>,
+    next_scan: Ticks,
+    requests_sent: u64,
+    inbox: Vec<(NodeId, Message)>,
+    source: Source,
+    out: Vec<(NodeId, Message)>,
+    /// When partitions with a lost tail are tried again, after an attempt that had to wait.
+    pub(super) tail_retries: BTreeMap<StreamId, Ticks>,
+    resigned_at: BTreeMap<SetId, Ticks>,
+    pub(super) report: Report,
+}
+
+impl Context<'_> {
+    pub(super) fn set_of(&self, stream: StreamId) -> Option<&ReplicaSet> {
+        let set = self.partitions.set_of(stream)?;
+        self.metadata.set(SetId(set.0)).map(|set| &**set)
+    }
+
+    /// Returns the other replicas of the partition.
+    pub(super) fn peers_of(&self, stream: StreamId) -> Vec<NodeId> {
+        let nodes = self.set_of(stream).into_iter().flat_map(|set| &set.nodes);
+        let peers = nodes.filter(|node| **node != self.replicator.own);
+        peers.copied().collect()
+    }
+
+    fn role_in(&self, stream: StreamId) -> Option<(SetId, LeaderEpoch)> {
+        let set = SetId(self.partitions.set_of(stream)?.0);
+        Some((set, self.replicator.settled_epoch(set)?))
+    }
+}
+
+impl Round {
+    /// True if no further offer is expected.
+    pub fn is_over(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    fn on_response(&mut self, node: NodeId, id: u64, offer: Option<Offer>) {
+        if id != self.request.id || !self.pending.contains(&node) {
+            return;
+        }
+        self.pending.retain(|other| *other != node);
+        match offer.filter(|offer| offer.history.stream == self.request.stream) {
+            Some(offer) => self.offers.push((node, offer)),
+            None => self.silent.push(node),
+        }
+    }
+
+    fn give_up_silent(&mut self, context: &Context<'_>) {
+        let is_late = context.now.ticks >= self.deadline;
+        let is_silent = |node: &mut NodeId| is_late || !context.replicator.is_linked(*node);
+        self.silent.extend(self.pending.extract_if(.., is_silent));
+    }
+}
+
+impl Repairer {
+    /// Takes a peer's message, for the next `advance`. Returns false if it is malformed.
+    pub fn on_frame(&mut self, node: NodeId, frame: &Bytes) -> bool {
+        let Some(message) = Message::decode(frame) else {
+            return false;
+        };
+        if self.inbox.len() < INBOX_MAX {
+            self.inbox.push((node, message));
+        }
+        true
+    }
+
+    /// Answers the requests so far without an offer: the shard has not opened its partitions yet.
+    pub fn decline_requests(&mut self) {
+        for (node, message) in self.inbox.drain(..) {
+            if let Message::Request(Request { id, .. }) = message {
+                self.out.push((node, Message::Response { id, offer: None }));
+            }
+        }
+    }
+
+    /// Returns the messages that are to be sent, each in pieces.
+    pub fn take_frames(&mut self) -> impl Iterator<Item = (NodeId, Vec<Bytes>)> {
+        let all = self.out.drain(..).chain(self.source.responses.drain(..));
+        all.map(|(node, message)| (node, message.encode()))
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Takes the repairs further; to be called in every turn. Removes its own from `reads`, the
+    /// reads of the journal that have ended.
+    pub fn advance(&mut self, reads: &mut Vec<ReadDone>, context: &mut Context<'_>) {
+        self.take_input(reads, context);
+        let now = context.now.ticks;
+        if context.partitions.collect_damage(context.journal) {
+            self.next_scan = now;
+        }
+        if self.queue.is_empty() && now >= self.next_scan {
+            self.next_scan = now + SCAN_INTERVAL;
+            self.queue = context.partitions.damaged_streams().into();
+            let partitions = &mut *context.partitions;
+            partitions.allow_gap_markers(context.metadata.level() >= REPAIR_LEVEL);
+            self.tail_retries
+                .retain(|stream, _| partitions.lost_tail(*stream).is_some());
+        }
+        for _ in 0..STEPS_PER_TURN {
+            if self.job.is_none() {
+                self.start_job(context);
+            }
+            let Some(mut job) = self.job.take() else {
+                return;
+            };
+            if !self.continue_job(&mut job, context) {
+                self.job = Some(job);
+                return;
+            }
+        }
+    }
+
+    fn take_input(&mut self, reads: &mut Vec<ReadDone>, context: &mut Context<'_>) {
+        let source = &self.source;
+        let is_own =
+            |it: &mut ReadDone| matches!(it.token, VERIFY | ROWS_ONLY) || source.awaits(it.token);
+        for done in reads.extract_if(.., is_own).collect::<Vec<_>>() {
+            match done.token {
+                VERIFY | ROWS_ONLY => self.read = Some(done),
+                _ => self.source.on_read(done, context),
+            }
+        }
+        for (node, message) in std::mem::take(&mut self.inbox) {
+            let step = self.job.as_mut().map(|job| &mut job.step);
+            match (message, step) {
+                (Message::Request(request), _) => self.source.on_request(node, request, context),
+                (
+                    Message::Response { id, offer },
+                    Some(Step::FetchRange(round) | Step::FetchTail(round)),
+                ) => round.on_response(node, id, offer),
+                (Message::Response { .. }, _) => {}
+            }
+        }
+    }
+
+    /// Starts the next step of the first partition in the queue that has one due.
+    fn start_job(&mut self, context: &mut Context<'_>) {
+        while let Some(stream) = self.queue.front().copied() {
+            let role = context.role_in(stream);
+            let may_start = role.is_some() || context.partitions.set_of(stream).is_none();
+            if may_start && let Some(step) = self.next_step(stream, context) {
+                self.job = Some(Job {
+                    stream,
+                    role,
+                    truncations: context.partitions.truncated,
+                    step,
+                });
+                return;
+            }
+            self.queue.pop_front();
+        }
+    }
+
+    fn next_step(&mut self, stream: StreamId, context: &mut Context<'_>) -> Option<Step> {
+        if let Some(from) = context.partitions.lost_tail(stream) {
+            if context.peers_of(stream).is_empty() {
+                // As on a single node: no offset that may have been used is used again.
+                context.partitions.end_tail_repair(stream);
+            } else {
+                let retry_at = self.tail_retries.get(&stream);
+                let is_due = retry_at.is_none_or(|at| *at <= context.now.ticks);
+                let wanted = is_due.then_some((from, Offset(i64::MAX)))?;
+                return self.ask_peers(stream, wanted, context).map(Step::FetchTail);
+            }
+        }
+        if let Some(from) = context.partitions.damage_due(stream, context.now.ticks) {
+            let range = context.partitions.damaged_at(stream, from)?;
+            self.read = match range.is_intact() {
+                // The rows are read only for their index, which a replacement needs in memory.
+                true => (context.journal).read_rows(stream, from.into(), range.end.into()),
+                false => context.journal.verify(stream, from.into()),
+            };
+            return Some(Step::Verify(from));
+        }
+        let (from, until) = context.partitions.rows_to_replay(context.journal, stream)?;
+        self.read = context.journal.read_rows(stream, from.into(), until.into());
+        Some(Step::Replay)
+    }
+
+    /// Sends a request to every other replica. Returns None while the cluster has nodes that do not
+    /// know the request: a leader then resigns, so that clients read another copy.
+    pub(super) fn ask_peers(
+        &mut self,
+        stream: StreamId,
+        (from, until): (Offset, Offset),
+        context: &mut Context<'_>,
+    ) -> Option<Round> {
+        let (peers, now) = (context.peers_of(stream), context.now.ticks);
+        if !peers.is_empty() && context.metadata.level() < REPAIR_LEVEL {
+            let (set, _) = context.role_in(stream)?;
+            let last = self.resigned_at.get(&set);
+            let is_due = last.is_none_or(|at| now.since(*at) >= RESIGN_INTERVAL);
+            if is_due && context.replicator.resign(set) {
+                self.resigned_at.insert(set, now);
+            }
+            return None;
+        }
+        self.requests_sent += 1;
+        let request = Request {
+            id: self.requests_sent,
+            stream,
+            from,
+            until,
+        };
+        let linked = peers.iter().filter(|it| context.replicator.is_linked(**it));
+        self.out
+            .extend(linked.map(|node| (*node, Message::Request(request))));
+        Some(Round {
+            request,
+            deadline: now + RESPONSE_TIMEOUT,
+            pending: peers,
+            silent: Vec::new(),
+            offers: Vec::new(),
+        })
+    }
+
+    /// Returns true if the job has ended, false if it waits.
+    fn continue_job(&mut self, job: &mut Job, context: &mut Context<'_>) -> bool {
+        let stream = job.stream;
+        let is_valid =
+            job.role == context.role_in(stream) && job.truncations == context.partitions.truncated;
+        if let Step::FetchRange(round) | Step::FetchTail(round) = &mut job.step {
+            round.give_up_silent(context);
+        }
+        match &job.step {
+            Step::FetchRange(round) => !is_valid || self.on_range_offers(round, context),
+            Step::FetchTail(round) => !is_valid || self.on_tail_offers(round, context),
+            Step::Verify(_) | Step::Replay if self.read.is_none() => false,
+            Step::Verify(from) => {
+                let result = self.read.take().filter(|_| is_valid).map(|it| it.result);
+                let round = result.and_then(|it| self.on_verified(stream, *from, it, context));
+                round.is_none_or(|round| {
+                    job.step = Step::FetchRange(round);
+                    self.continue_job(job, context)
+                })
+            }
+            Step::Replay => {
+                context.partitions.collect_damage(context.journal);
+                match self.read.take().map(|done| done.result) {
+                    Some(Ok(rows)) if is_valid && !rows.is_empty() => {
+                        context.partitions.replay_rows(stream, &rows);
+                    }
+                    // The next scan goes on, and repairs the rows that were missing first.
+                    _ => drop(self.queue.pop_front()),
+                }
+                true
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Answers another replica's request with what this one has. Whether those are the records that
+//! were lost is for the requester to decide.
+
+use std::collections::BTreeMap;
+
+use super::message::{Message, Offer, Request};
+use super::repairer::Context;
+use crate::base::{ByteCount, NodeId};
+use crate::journal::{JournalError, ReadDone, ReadRequest, ReadToken, Slice};
+use crate::log::Offset;
+
+/// Bounds of one response. A batch is sent whole, whatever its size.
+const RESPONSE_BYTES: ByteCount = ByteCount::mib(1);
+const RESPONSE_BATCHES_MAX: usize = 4_096;
+/// Each peer has one request open, but may give up on it while the disk is slow.
+const READS_MAX: usize = 64;
+/// The reads for responses are numbered from here on, apart from those of catch-up.
+const FIRST_READ: u64 = 0xD << 60;
+
+/// The requests that wait for the disk.
+#[derive(Debug, Default)]
+pub struct Source {
+    reads: BTreeMap<ReadToken, (NodeId, Request)>,
+    started: u64,
+    pub responses: Vec<(NodeId, Message)>,
+}
+
+impl Source {
+    pub fn awaits(&self, token: ReadToken) -> bool {
+        self.reads.contains_key(&token)
+    }
+
+    /// Starts the read for a request, or answers at once.
+    pub fn on_request(&mut self, node: NodeId, mut request: Request, context: &mut Context<'_>) {
+        let stream = request.stream;
+        let history = context.partitions.stored_history(stream);
+        let Some(history) = history.filter(|_| self.reads.len() < READS_MAX) else {
+            return self.respond(node, request, None, context);
+        };
+        request.from = request.from.max(history.start);
+        if request.from >= request.until.min(history.end) {
+            return self.respond(node, request, Some(Vec::new()), context);
+        }
+        self.started += 1;
+        let token = ReadToken(FIRST_READ + self.started);
+        self.reads.insert(token, (node, request));
+        let until = context.partitions.next_damage(stream, request.from);
+        let done = context.journal.read(ReadRequest {
+            token,
+            stream,
+            from: request.from.into(),
+            until: until.unwrap_or(Offset(i64::MAX)).into(),
+            bytes_max: RESPONSE_BYTES,
+            first_whole: true,
+            entries_max: RESPONSE_BATCHES_MAX,
+        });
+        if let Some(done) = done {
+            self.on_read(done, context);
+        }
+    }
+
+    pub fn on_read(&mut self, done: ReadDone, context: &mut Context<'_>) {
+        let Some((node, request)) = self.reads.remove(&done.token) else {
+            return;
+        };
+        context.partitions.collect_damage(context.journal);
+        let batches = match done.result {
+            Ok(mut batches) => {
+                batches.retain(|batch| Offset::from(batch.head.first) < request.until);
+                // An empty result says nothing: the batches are not sealed yet.
+                Some(batches).filter(|batches| !batches.is_empty())
+            }
+            // None if holes lie before the damage. It is known now, so the next read ends there.
+            Err(JournalError::Lost { .. }) => {
+                let marker = context.partitions.gap_marker(request.stream, request.from);
+                marker.map(|marker| vec![marker])
+            }
+            Err(_) => None,
+        };
+        self.respond(node, request, batches, context);
+    }
+
+    fn respond(
+        &mut self,
+        node: NodeId,
+        request: Request,
+        batches: Option<Vec<Slice>>,
+        context: &Context<'_>,
+    ) {
+        let (stream, partitions) = (request.stream, &*context.partitions);
+        let offer = batches.and_then(|batches| {
+            let may_lead = context.set_of(stream)?.may_lead(context.replicator.own);
+            Some(Offer {
+                history: partitions.stored_history(stream)?,
+                high_watermark: partitions.facts(context.journal, stream)?.high_watermark,
+                is_complete: may_lead && !partitions.is_incomplete(stream),
+                compaction: partitions.compaction_state(context.journal, stream, &batches),
+                batches,
+            })
+        });
+        let id = request.id;
+        self.responses.push((node, Message::Response { id, offer }));
+    }
+}

@@ -1,0 +1,111 @@
+//! Recovers a lost tail on a leader. A follower needs none of this: it truncates the tail, which
+//! holds no record, and catches up.
+//!
+//! The leader copies what it lacks from a *witness*, a replica that may lead and has lost no rows
+//! of the partition. Without one it waits for every replica, and copies from the longest log that
+//! continues its own. Followers are not compared with the leader meanwhile, so they keep all.
+
+use super::choice::{TailStep, tail_step};
+use super::message::Offer;
+use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
+use super::report::RepairEvent;
+use crate::base::NodeId;
+use crate::journal::{Entry, StreamId};
+use crate::log::{LogError, Offset};
+
+impl Repairer {
+    /// Takes one step with the offers that have come. Returns false if more are needed.
+    pub(super) fn on_tail_offers(&mut self, round: &Round, context: &mut Context<'_>) -> bool {
+        let stream = round.request.stream;
+        let (own, set) = (
+            context.partitions.stored_history(stream),
+            context.set_of(stream),
+        );
+        let Some((own, set)) = own.zip(set) else {
+            return true;
+        };
+        let mut offers = round.offers.iter();
+        let witness = offers.find(|(node, offer)| offer.is_complete && set.may_lead(*node));
+        if witness.is_none() && !round.is_over() {
+            return false;
+        }
+        let retry_at = context.now.ticks + RETRY_DELAY;
+        if witness.is_none() && !round.silent.is_empty() {
+            if self.tail_retries.insert(stream, retry_at).is_none() {
+                let (first, silent) = (own.end, round.silent.clone());
+                self.report.add(RepairEvent::Waiting {
+                    stream,
+                    first,
+                    silent,
+                });
+            }
+            return true;
+        }
+        let step = |offer: &Offer| tail_step(&own, &offer.history, witness.is_some());
+        let longer = round
+            .offers
+            .iter()
+            .filter(|it| step(&it.1) != TailStep::Keep);
+        let newest = |offer: &Offer| {
+            (
+                offer.history.epochs.last().map(|it| it.0),
+                offer.history.end,
+            )
+        };
+        let source = witness.or(longer.max_by_key(|it| newest(&it.1)));
+        let outcome = match source.map(|(node, offer)| (*node, offer, step(offer))) {
+            Some((node, offer, TailStep::CopyFrom(from))) => {
+                self.copy_tail(node, offer, from, context)
+            }
+            Some(_) | None => self.end_tail(stream, witness.is_some(), context),
+        };
+        if outcome.is_err() || context.partitions.lost_tail(stream) == Some(own.end) {
+            self.tail_retries.insert(stream, retry_at);
+        }
+        true
+    }
+
+    /// Truncates the log to `from`, and appends the offered batches that continue it.
+    fn copy_tail(
+        &mut self,
+        source: NodeId,
+        offer: &Offer,
+        from: Offset,
+        context: &mut Context<'_>,
+    ) -> Result<(), LogError> {
+        let (partitions, journal) = (&mut *context.partitions, &mut *context.journal);
+        let stream = offer.history.stream;
+        partitions.truncate_lost_tail(journal, stream)?;
+        let mut outcome = partitions.align(journal, stream, (offer.history.start, from));
+        for batch in &offer.batches {
+            let (entry, group) = (Entry::copy_of(batch), journal.staged());
+            let append = |()| partitions.follow(journal, &entry, group, context.now);
+            outcome = outcome.and_then(append).map(drop);
+        }
+        partitions.continue_tail_repair(stream);
+        if let Some(end) = partitions.lost_tail(stream).filter(|end| *end > from) {
+            self.report.add(RepairEvent::Repaired {
+                stream,
+                first: from,
+                end,
+                source,
+            });
+        }
+        outcome
+    }
+
+    fn end_tail(
+        &mut self,
+        stream: StreamId,
+        is_confirmed: bool,
+        context: &mut Context<'_>,
+    ) -> Result<(), LogError> {
+        let partitions = &mut *context.partitions;
+        partitions.truncate_lost_tail(context.journal, stream)?;
+        if let Some(end) = partitions.lost_tail(stream).filter(|_| !is_confirmed) {
+            self.report.add(RepairEvent::EndUnconfirmed { stream, end });
+        }
+        partitions.end_tail_repair(stream);
+        Ok(())
+    }
+}
