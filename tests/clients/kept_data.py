@@ -101,7 +101,7 @@ def main(bootstrap, expected):
                 check(topic, len(topics[topic].partitions), wanted)
             else:
                 found, _ = read(consumer, topic, int(partition))
-                if expected["configs"][topic]["cleanup.policy"] == "compact":
+                if expected["configs"].get(topic, {}).get("cleanup.policy") == "compact":
                     found, wanted = found[:2], wanted[:2]  # it may be cleaned at any time
                 check(f"{topic}-{partition}", found, wanted)
     for group, wanted in expected["groups"].items():
@@ -114,7 +114,7 @@ def main(bootstrap, expected):
     for resource, future in admin.describe_configs(resources).items():
         found, wanted = future.result(PATIENCE), expected["configs"][resource.name]
         check(resource.name, {name: found[name].value for name in wanted}, wanted)
-    for topic, wanted in expected["left"].items():
+    for topic, wanted in expected.get("left", {}).items():
         check(f"left of {topic}", left(admin, consumer, topic, wanted), wanted)
     consumer.close()
     if wrong:
