@@ -14,6 +14,10 @@ impl Shard {
             if shard == self.id {
                 self.deliver(shard, message);
             } else {
+                debug_assert!(
+                    self.config.shards.contains(&shard),
+                    "no {shard:?}: {message:?}"
+                );
                 self.turn.mesh_outbox.push((shard, message));
             }
         }

@@ -235,7 +235,11 @@ impl Transaction {
         };
         let is_known = match self.state {
             State::Empty | State::Ongoing => is_current,
-            State::PrepareCommit | State::PrepareAbort => is_repeated,
+            // The producer was told of the end before its markers were written, and may already
+            // abort its next transaction.
+            State::PrepareCommit | State::PrepareAbort => {
+                is_repeated || producer == self.successor()
+            }
             State::CompleteCommit | State::CompleteAbort => is_current || is_repeated,
         };
         if !is_known {

@@ -47,6 +47,23 @@ fn who_did_not_hear_that_it_was_renewed_is_told_again_also_after_a_crash() {
 }
 
 #[test]
+fn an_empty_abort_right_after_a_commit_waits_for_its_markers() {
+    let mut world = World::start();
+    let first = world.begin(None).expect("it is new");
+    world.add(first, &[0]);
+    let second = world.renew(first, true).expect("it commits");
+
+    let abort = world.send(renewal_of(second, false));
+
+    assert_eq!(world.answer(abort), None, "the markers are missing");
+    world.mark();
+    assert_eq!(
+        world.answer(abort),
+        Some(&Answer::Ended(Ok(later(first, 2))))
+    );
+}
+
+#[test]
 fn an_abort_renews_a_producer_that_has_added_nothing_and_a_commit_is_refused() {
     let mut world = World::start();
     let first = world.begin(None).expect("it is new");
