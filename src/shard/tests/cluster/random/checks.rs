@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::super::clients::Answer;
 use super::admin::FIRST_TOPIC;
 use super::consumer::Consumer;
 use super::ledger::{PartitionId, RecordId, Transaction, key_of};
 use super::run::Run;
-use super::scenario::DiskLoss;
+use super::scenario::{DiskLoss, SCRUB_INTERVAL};
 use super::sim::Sim;
 use crate::base::Span;
 use crate::cluster::MINIMUM;
@@ -27,7 +28,7 @@ impl Run {
                 .iter()
                 .all(|(it, count)| now.get(it).is_none_or(|now| now > count))
         })?;
-        self.check_assignments();
+        self.check_assignments()?;
         self.is_writing = false;
         self.until("a client does not finish", |run| {
             let mut senders = run.producers.iter().flat_map(|it| &it.senders);
@@ -67,11 +68,13 @@ impl Run {
                 sim.tally.add("event: records truncated", truncated);
             }
         }
-        let has_damage = matches!(
-            sim.scenario.disk_loss,
-            DiskLoss::RecordBits | DiskLoss::AnyBits { .. }
-        );
-        if sim.cluster.nodes > 1 && !has_damage {
+        if sim.scenario.disk_loss == DiskLoss::RecordBits && !sim.suspects.is_empty() {
+            // No client may have read the damaged replica, so the scrub must find and repair it.
+            sim.cluster.pass(Span(3 * SCRUB_INTERVAL.0));
+        }
+        // A bit in the header of a write group is noticed only at the next start.
+        let is_unscrubbed = matches!(sim.scenario.disk_loss, DiskLoss::AnyBits { .. });
+        if sim.cluster.nodes > 1 && !is_unscrubbed {
             sim.cluster.check_replicas();
         }
     }
@@ -198,7 +201,7 @@ impl Run {
     }
 
     /// A new consumer group gets all partitions of all topics, whichever node coordinates it.
-    fn check_assignments(&mut self) {
+    fn check_assignments(&mut self) -> Option<()> {
         let live = self.sim.ledger.live();
         let topics = live.iter().map(|id| &self.sim.ledger.partitions[id].topic);
         let topics: BTreeSet<String> = topics.cloned().chain([FIRST_TOPIC.to_owned()]).collect();
@@ -217,7 +220,7 @@ impl Run {
                     return false;
                 }
                 let answer = line.ask(cluster, || request.clone(), 1);
-                let super::super::clients::Answer::Came(response) = answer else {
+                let Answer::Came(response) = answer else {
                     return false;
                 };
                 line.give_up(cluster);
@@ -226,8 +229,9 @@ impl Run {
                     .iter()
                     .flat_map(|it| &it.topic_partitions);
                 topics.map(|it| it.partitions.len()).sum::<usize>() >= live.len()
-            });
+            })?;
         }
+        Some(())
     }
 }
 

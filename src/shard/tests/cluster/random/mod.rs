@@ -108,6 +108,7 @@ fn random_clusters_keep_their_promises() {
 
     let (mut tally, mut failed) = (Tally::default(), Vec::new());
     for seed in seeds.iter().copied() {
+        println!("seed {seed}");
         let outcome = run(seed);
         for (check, detail) in &outcome.violations {
             let detail: String = detail.chars().take(300).collect();

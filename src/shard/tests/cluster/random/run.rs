@@ -23,8 +23,10 @@ use crate::runtime::sim::{Tally, logged};
 /// The group whose offsets are committed without members.
 pub const GROUP: &str = "committers";
 const STEP: Span = Span::millis(5);
-/// Longer than any timeout or backoff that a healed cluster may have to wait for.
-const PATIENCE: Span = Span::seconds(70);
+/// Longer than any timeout that a healed cluster may have to wait for.
+const PATIENCE: Span = Span::seconds(35);
+/// A journal that was full or hung several times is distrusted for up to this long.
+const DISK_BACKOFF_MAX: Span = Span::seconds(60);
 
 pub struct Outcome {
     pub violations: BTreeMap<&'static str, String>,
@@ -240,7 +242,8 @@ impl Run {
         check: &'static str,
         mut is_so: impl FnMut(&mut Self) -> bool,
     ) -> Option<()> {
-        let end = self.sim.now() + PATIENCE;
+        let backoff = Span(DISK_BACKOFF_MAX.0 * u64::from(self.sim.scenario.has_disk_faults));
+        let end = self.sim.now() + PATIENCE + backoff;
         while !is_so(self) {
             if self.sim.now() > end {
                 let cluster = &mut self.sim.cluster;

@@ -8,6 +8,9 @@ use crate::runtime::sim::LinkSpeed;
 /// More than the 16 MiB that limit every request except Produce.
 pub const HUGE_BATCH_BYTES: usize = 17 << 20;
 
+/// How long a pass of the scrub takes, in runs that wait for one.
+pub const SCRUB_INTERVAL: Span = Span::seconds(5);
+
 /// How disks lose data in a run. Each kind leaves one good copy of every record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskLoss {
@@ -134,6 +137,12 @@ impl Scenario {
             ("group.initial.rebalance.delay.ms", "0"),
         ] {
             cluster.broker_configs.push((key, value.to_owned()));
+        }
+        if self.disk_loss == DiskLoss::RecordBits || random.one_in(5) {
+            let interval = (SCRUB_INTERVAL.0 / 1_000_000).to_string();
+            cluster
+                .broker_configs
+                .push(("log.scrub.interval.ms", interval));
         }
         for (from, to) in pairs(self.nodes()) {
             cluster.net.set_link(from, to, self.usual_speed(random));
