@@ -18,7 +18,9 @@ use super::command::Command;
 use super::encode::{Logged, change_of, decode, encode_change};
 use super::metadata::Metadata;
 use super::metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
-use super::quorum::{Agreed, Change as VoterChange, In, Odd, Out, Quorum, Standing, Voters};
+use super::quorum::{
+    Agreed, Change as VoterChange, In, Odd, Out, Quorum, Standing, Voters, split_record,
+};
 use super::snapshot;
 use crate::base::NodeId;
 use crate::base::crc::crc32c;
@@ -28,6 +30,8 @@ use crate::runtime::Directory;
 const RAFT: u8 = 0;
 const ASK: u8 = 1;
 const REFUSED: u8 = 2;
+/// A longer record of the Raft log is split into several journal entries.
+const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// What one node of the quorum sends to another.
 pub type Letter = (NodeId, Vec<u8>);
@@ -62,7 +66,8 @@ struct Unkept {
     number: u64,
     /// None: it waits for room in the journal.
     group: Option<Sequence>,
-    record: Option<Vec<u8>>,
+    /// The parts of its record that are not staged yet.
+    records: VecDeque<Vec<u8>>,
 }
 
 /// The quorum, what it has decided, and what this node wants of it.
@@ -429,10 +434,11 @@ impl QuorumLog {
             }
         }
         self.decided.extend(step.committed);
+        let parts = step.record.map(|it| split_record(it, RECORD_BYTES_MAX));
         self.unkept.push_back(Unkept {
             number: step.number,
             group: None,
-            record: step.record,
+            records: parts.unwrap_or_default().into(),
         });
         self.write(journal);
         true
@@ -443,12 +449,16 @@ impl QuorumLog {
         let is_replacing = self.archive.is_replacing();
         let mut unkept = std::mem::take(&mut self.unkept);
         for step in unkept.iter_mut().filter(|step| step.group.is_none()) {
-            let group = match &step.record {
-                None => Ok(journal.flushed()),
-                Some(_) if is_replacing => break,
-                Some(record) => self.stage(journal, record),
-            };
-            let Ok(group) = group else { break };
+            let mut group = journal.flushed();
+            while let Some(record) = step.records.front().filter(|_| !is_replacing)
+                && let Ok(staged) = self.stage(journal, record)
+            {
+                group = staged;
+                step.records.pop_front();
+            }
+            if !step.records.is_empty() {
+                break;
+            }
             step.group = Some(group);
         }
         self.unkept = unkept;

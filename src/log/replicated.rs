@@ -464,7 +464,9 @@ mod tests {
     #[test]
     fn a_follower_truncates_below_its_own_log_start() {
         let mut world = World::with(&[]);
-        (0..3).for_each(|time| drop(world.append(&batch(&[time]))));
+        for time in 0..3 {
+            world.append(&batch(&[time])).expect("appended");
+        }
         world.flush();
         world.trim(Some(2)).expect("trimmed");
 

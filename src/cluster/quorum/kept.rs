@@ -41,6 +41,35 @@ impl Standing {
     }
 }
 
+/// Splits a record into several that have the same effect, with about `bytes_max` of entries each.
+/// A follower that catches up may get more entries in one step than a journal entry can hold.
+///
+/// # Panics
+/// The record is not one of this module's.
+pub fn split_record(record: Vec<u8>, bytes_max: usize) -> Vec<Vec<u8>> {
+    if record.len() <= bytes_max {
+        return vec![record];
+    }
+    let (mut kept, mut rest) = (Kept::default(), In(&record));
+    kept.follow_head(&mut rest).expect("a step has made it");
+    let mut head = record[..record.len() - rest.0.len()].to_vec();
+    let mut entries = &read_entries(&mut rest).expect("a step has made it")[..];
+    let mut parts = Vec::new();
+    while parts.is_empty() || !entries.is_empty() {
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            bytes += entry.data.len();
+            bytes <= bytes_max || bytes == entry.data.len()
+        };
+        let part;
+        (part, entries) = entries.split_at(entries.iter().take_while(fits).count());
+        let mut out = Out(std::mem::replace(&mut head, kept.record_head(GOES_ON).0));
+        write_entries(part, &mut out);
+        parts.push(out.0);
+    }
+    parts
+}
+
 /// What the consensus core reads.
 #[derive(Default)]
 pub struct Kept {
@@ -129,17 +158,7 @@ impl Kept {
     /// Follows a record, at a start. None: malformed, or it does not follow what came before.
     pub fn follow(&mut self, record: &[u8]) -> Option<()> {
         let mut record = In(record);
-        let (format, kind) = (record.u8()?, record.u8()?);
-        if format != FORMAT || kind > BEGINS {
-            return None;
-        }
-        self.hard.term = record.u64()?;
-        self.hard.vote = record.u64()?;
-        self.hard.commit = record.u64()?;
-        if kind == BEGINS {
-            let before = (record.u64()?, record.u64()?);
-            self.begin(before, Voters::read(&mut record)?);
-        }
+        self.follow_head(&mut record)?;
         let entries = read_entries(&mut record)?;
         let follows = entries
             .first()
@@ -149,6 +168,22 @@ impl Kept {
             .all(|pair| pair[0].index + 1 == pair[1].index);
         record.end()?;
         (follows && is_whole).then(|| self.append(&entries))
+    }
+
+    /// Reads a record up to its entries.
+    fn follow_head(&mut self, record: &mut In<'_>) -> Option<()> {
+        let (format, kind) = (record.u8()?, record.u8()?);
+        if format != FORMAT || kind > BEGINS {
+            return None;
+        }
+        self.hard.term = record.u64()?;
+        self.hard.vote = record.u64()?;
+        self.hard.commit = record.u64()?;
+        if kind == BEGINS {
+            let before = (record.u64()?, record.u64()?);
+            self.begin(before, Voters::read(record)?);
+        }
+        Some(())
     }
 
     /// Who votes once everything up to `applied` is, given that `voters` is as of `before`.
@@ -256,5 +291,32 @@ impl Voters {
             learners: nodes()?,
             joining: None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_a_record_restore_what_the_whole_does() {
+        let entry = |index: u64| Entry {
+            index,
+            term: 3,
+            data: vec![7; 40 * index as usize].into(),
+            ..Entry::default()
+        };
+        let mut kept = Kept::default();
+        kept.begin((1, 2), Voters::default());
+        kept.append(&(2..9).map(entry).collect::<Vec<_>>());
+        (kept.hard.term, kept.hard.commit) = (3, 6);
+
+        let parts = split_record(kept.whole_record(1, &kept.voters), 250);
+
+        let mut restored = Kept::default();
+        assert!(parts.iter().all(|part| restored.follow(part).is_some()));
+        assert_eq!(parts.len(), 6);
+        assert_eq!((restored.before, restored.hard), (kept.before, kept.hard));
+        assert_eq!(restored.entries, kept.entries);
     }
 }

@@ -22,6 +22,7 @@ pub use self::bytes::{In, Out};
 use self::codec::{decode, encode};
 use self::kept::Kept;
 pub use self::kept::Standing;
+pub(super) use self::kept::split_record;
 use self::past::Past;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};

@@ -19,7 +19,7 @@ use crate::log::{History, Partitions, PartitionsSettings, ProducerFacts};
 use crate::runtime::Directory;
 use crate::runtime::block::BlockPool;
 use crate::shard::tests::{produce_of, values_in};
-use crate::wire::batch::{BatchBuilder, records};
+use crate::wire::batch::{BatchBuilder, BatchHeader, Marker, records};
 
 /// Offset, leader epoch, value.
 pub type Record = (i64, i32, Vec<u8>);
@@ -296,10 +296,33 @@ impl Stored {
             .collect()
     }
 
+    /// The batches of data that are not aborted. Replicas remove the others at their own time.
+    fn without_aborted(&self) -> impl Iterator<Item = &(EntryHead, Bytes)> {
+        let mut next_commits = BTreeMap::new();
+        let is_kept = |(_, batch): &&(EntryHead, Bytes)| {
+            let header = BatchHeader::parse(batch).expect("a whole batch");
+            if let Some(marker) = Marker::read(batch) {
+                next_commits.insert(marker.producer_id, marker.commits);
+            }
+            let is_aborted = next_commits.get(&header.producer_id) == Some(&false);
+            !header.is_control() && !is_aborted
+        };
+        let newest_first = self
+            .batches
+            .iter()
+            .rev()
+            .filter(|(head, _)| !head.is_hole());
+        newest_first
+            .filter(is_kept)
+            .collect::<Vec<_>>()
+            .into_iter()
+            .rev()
+    }
+
     /// Offset, epoch and value of each key that is not deleted: what compaction must leave.
     fn newest(&self) -> BTreeMap<Option<Bytes>, (i64, i32, Bytes)> {
         let mut newest = BTreeMap::new();
-        for (head, batch) in self.batches.iter().filter(|(head, _)| !head.is_hole()) {
+        for (head, batch) in self.without_aborted() {
             for record in records(batch, 64 << 20).expect("a whole batch") {
                 let record = record.expect("a whole record");
                 match record.value {
