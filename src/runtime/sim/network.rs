@@ -122,7 +122,7 @@ impl Link {
     /// A packet reached the machine's side.
     pub fn arrive(&mut self, packet: &Packet) {
         match packet {
-            Packet::Bytes(bytes) => self.arrived.extend(bytes),
+            Packet::Bytes(bytes) => self.arrived.extend(&bytes[..]),
             Packet::End => self.ended = true,
             Packet::Reset => {}
         }
@@ -162,8 +162,11 @@ impl Link {
             _ => most,
         };
         self.end_told = count == 0;
-        let bytes: Vec<u8> = self.arrived.drain(..count).collect();
-        block.append(&bytes);
+        let (front, back) = self.arrived.as_slices();
+        let front = &front[..count.min(front.len())];
+        block.append(front);
+        block.append(&back[..count - front.len()]);
+        self.arrived.drain(..count);
         Some(Event::Received {
             connection: self.connection,
             block,

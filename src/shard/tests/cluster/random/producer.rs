@@ -1,6 +1,7 @@
 //! An idempotent producer that writes to several partitions.
 
 use super::super::clients::{Answer, Line};
+use super::admin::FIRST_TOPIC;
 use super::ledger::PartitionId;
 use super::scenario::HUGE_BATCH_BYTES;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
@@ -39,7 +40,10 @@ impl Producer {
 
     pub fn send_huge_batch(&mut self, sim: &mut Sim) {
         sim.event("producer: batch above 16 MiB", self.number);
-        self.senders[0].queue(sim, (self.number, None), &[HUGE_BATCH_BYTES]);
+        let mut senders = self.senders.iter_mut();
+        let allows = |it: &&mut Sender| sim.ledger.partitions[&it.partition].topic == FIRST_TOPIC;
+        let sender = senders.find(allows).expect("every producer writes to it");
+        sender.queue(sim, (self.number, None), &[HUGE_BATCH_BYTES]);
     }
 
     /// `is_writing`: the application still has new records.
