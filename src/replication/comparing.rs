@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::following::Trouble;
 use super::frame::{Frame, HISTORIES_MAX};
 use super::leading::Phase;
-use super::replicator::{Replicator, Role, Seat, Wish};
+use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
 use crate::base::NodeId;
 use crate::base::scale::scaled;
 use crate::cluster::{Metadata, SetId};
@@ -27,7 +27,7 @@ impl Replicator {
     }
 
     /// Forgets the sets that the metadata has deleted. They had no partitions.
-    pub(super) fn drop_deleted_sets(&mut self, metadata: &Metadata, seat: &mut Seat<'_>) {
+    pub(super) fn drop_deleted_sets(&mut self, metadata: &Metadata, seat: &mut ShardStorage<'_>) {
         self.next_set = metadata.next_set();
         for (set, _) in self
             .roles
@@ -46,7 +46,7 @@ impl Replicator {
         &mut self,
         from: NodeId,
         (set, epoch, round): (SetId, LeaderEpoch, u64),
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
     ) -> Result<(), Trouble> {
         let known = self.epoch_of(set);
         if known.is_none() && set < self.next_set {
@@ -99,7 +99,7 @@ impl Replicator {
         (set, epoch, round): (SetId, LeaderEpoch, u64),
         (histories, is_last): (&[History], bool),
         version: Option<u64>,
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
     ) {
         let leads =
             matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.epoch == epoch);
@@ -143,7 +143,7 @@ impl Replicator {
             behind,
             is_outlived,
         }: Differences,
-        seat: &Seat<'_>,
+        seat: &ShardStorage<'_>,
     ) {
         let may_lead =
             matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(from));
@@ -154,7 +154,7 @@ impl Replicator {
             // It would take this node for the one that has lost records. It is asked again, until
             // the quorum has put it out.
             link.sending.sets.remove(&set);
-            return self.put_out(set, from);
+            return self.disqualify(set, from);
         }
         let mut lacks = behind.iter();
         let lacks = lacks.any(|(stream, next)| seat.partitions.has_shown(*stream, *next));
@@ -172,7 +172,7 @@ impl Replicator {
         };
         self.out.push((from, align));
         if lacks && !planted!(self, LossOverlooked) && !planted!(self, UnfilledInSync) {
-            self.put_out(set, from);
+            self.disqualify(set, from);
         }
     }
 
@@ -187,17 +187,21 @@ impl Replicator {
     }
 
     /// A replica lacks committed records. If it is in the ISR or eligible, its disk has lost them.
-    fn put_out(&mut self, set: SetId, node: NodeId) {
+    fn disqualify(&mut self, set: SetId, node: NodeId) {
         if let Some(Role::Leads(led)) = self.roles.get_mut(&set)
             && led.set.may_lead(node)
         {
             led.incomplete.insert(node);
-            self.wishes.extend(led.propose_shrink(node));
+            self.proposals.extend(led.propose_shrink(node));
         }
     }
 
     /// Whether a truncation would remove records that are committed (true), or may be (false).
-    fn leader_lacks(&self, ends: &[(StreamId, Offset, Offset)], seat: &Seat<'_>) -> Option<bool> {
+    fn leader_lacks(
+        &self,
+        ends: &[(StreamId, Offset, Offset)],
+        seat: &ShardStorage<'_>,
+    ) -> Option<bool> {
         // If a test plants `LeaverForgotten`, this check would hide it.
         if planted!(self, ShownCut) || planted!(self, LeaverForgotten) {
             return None;
@@ -218,7 +222,7 @@ impl Replicator {
         (set, epoch, version): (SetId, LeaderEpoch, u64),
         group: Sequence,
         ends: &[(StreamId, Offset, Offset)],
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
     ) -> Result<(), Trouble> {
         if version > self.version {
             return Err(Trouble::Later);
@@ -241,7 +245,7 @@ impl Replicator {
         if has_all && let Some(is_committed) = self.leader_lacks(ends, seat) {
             // The leader compares again until another one leads, or until this node learns that it
             // was no longer in the ISR.
-            self.wishes.push(Wish::Distrust {
+            self.proposals.push(IsrChange::Distrust {
                 set,
                 epoch,
                 is_committed,
@@ -307,7 +311,7 @@ fn compare(
             }
             continue;
         };
-        // They have no place in common: all of it is given up, and comes anew.
+        // Without a common offset the follower truncates the whole log, and fetches it again.
         let agreed = own.agreed_end(theirs);
         let is_old = |agreed: &Offset| theirs.start < *agreed && *agreed < forgotten(stream);
         *is_outlived |= agreed.as_ref().is_some_and(is_old);

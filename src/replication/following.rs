@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
-use super::replicator::{Replicator, Role, Seat};
+use super::replicator::{Replicator, Role, ShardStorage};
 use crate::base::{NodeId, Now};
 use crate::cluster::SetId;
 use crate::journal::{Entry, JournalError, Sequence, StreamId};
@@ -59,7 +59,7 @@ impl Replicator {
         &mut self,
         from: NodeId,
         entries: &Entries,
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
         now: Now,
     ) -> Result<(), Trouble> {
         if entries.version > self.version && !planted!(self, UnknownPassedOver) {
@@ -112,9 +112,9 @@ impl Replicator {
         &mut self,
         from: NodeId,
         (stream, named): (StreamId, Option<SetEpoch>),
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
         refused: &mut BTreeSet<SetEpoch>,
-        write: impl FnOnce(&mut Seat<'_>) -> Result<bool, LogError>,
+        write: impl FnOnce(&mut ShardStorage<'_>) -> Result<bool, LogError>,
     ) -> Result<(), Trouble> {
         let set = seat.partitions.set_of(stream).map(|set| SetId(set.0));
         let followed = set.and_then(|set| Some((set, self.follows(from, set)?)));

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::frame::Frame;
-use super::leading::{Led, Phase};
-use super::replicator::{Link, Replicator, Role, Seat, Wish};
+use super::leading::{LeaderState, Phase};
+use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use crate::base::{NodeId, Now, Span, Ticks};
 use crate::cluster::SetId;
 use crate::log::SetNumber;
@@ -19,7 +19,7 @@ const ISOLATION_MAX: Span = Span::seconds(3);
 impl Replicator {
     /// Advances the high watermark of each set that is led here, and proposes followers that have
     /// caught up for the ISR.
-    pub(super) fn commit(&mut self, seat: &mut Seat<'_>) {
+    pub(super) fn commit(&mut self, seat: &mut ShardStorage<'_>) {
         let flushed = seat.journal.flushed();
         let sent_counts = planted!(self, SentCounts);
         let passes_mark = planted!(self, MarkPassedOver);
@@ -58,27 +58,27 @@ impl Replicator {
                     led.entering.insert(node);
                 }
                 let set = *id;
-                self.wishes.push(Wish::Enter { set, version, node });
+                self.proposals.push(IsrChange::Enter { set, version, node });
             }
         }
     }
 
     /// The controller has refused a proposal. `tick` makes it again if its reason remains.
-    pub fn refused(&mut self, wish: Wish) {
-        let (Wish::Enter { set, .. }
-        | Wish::Leave { set, .. }
-        | Wish::Distrust { set, .. }
-        | Wish::Resign { set, .. }) = wish;
+    pub fn refused(&mut self, change: IsrChange) {
+        let (IsrChange::Enter { set, .. }
+        | IsrChange::Leave { set, .. }
+        | IsrChange::Distrust { set, .. }
+        | IsrChange::Resign { set, .. }) = change;
         let Some(Role::Leads(led)) = self.roles.get_mut(&set) else {
             return;
         };
-        match wish {
-            Wish::Enter { version, node, .. } if version == led.set.version => {
+        match change {
+            IsrChange::Enter { version, node, .. } if version == led.set.version => {
                 led.is_refused = true;
                 led.entering.remove(&node);
             }
-            Wish::Leave { version, .. } if version == led.set.version => led.is_refused = true,
-            Wish::Resign { epoch, .. } if epoch == led.set.epoch => led.is_refused = true,
+            IsrChange::Leave { version, .. } if version == led.set.version => led.is_refused = true,
+            IsrChange::Resign { epoch, .. } if epoch == led.set.epoch => led.is_refused = true,
             _ => {}
         }
     }
@@ -117,7 +117,7 @@ impl Replicator {
         }
     }
 
-    fn check_follower(&mut self, led: &mut Led, node: NodeId, now: Ticks) {
+    fn check_follower(&mut self, led: &mut LeaderState, node: NodeId, now: Ticks) {
         let (set, epoch, group) = (led.set.id, led.set.epoch, led.committed);
         if is_live(&self.links, node, set) {
             led.unready.remove(&node);
@@ -139,17 +139,17 @@ impl Replicator {
         // A leader whose own journal takes nothing gains nothing by a smaller ISR.
         let holds_up = is_late && led.set.is_in_sync(node) && !self.resting.contains(self.own);
         if holds_up || led.incomplete.contains(&node) {
-            let wish = led.propose_shrink(node);
-            if wish.is_some() && planted!(self, LeaverForgotten) {
+            let change = led.propose_shrink(node);
+            if change.is_some() && planted!(self, LeaverForgotten) {
                 Arc::make_mut(&mut led.set).in_sync.retain(|it| *it != node);
             }
-            self.wishes.extend(wish);
+            self.proposals.extend(change);
         }
     }
 
     /// A leader may reach the controller but none of its followers. If those are alive and enough
     /// to commit, one that is eligible is to lead (KIP-966). This replica stays eligible.
-    fn resign_if_isolated(&mut self, led: &mut Led, now: Ticks) {
+    fn resign_if_isolated(&mut self, led: &mut LeaderState, now: Ticks) {
         let set = &led.set;
         let others = set
             .nodes
@@ -165,7 +165,7 @@ impl Replicator {
             .isolated_since
             .is_some_and(|since| now.since(since) >= ISOLATION_MAX)
         {
-            self.wishes.extend(led.propose_shrink(self.own));
+            self.proposals.extend(led.propose_shrink(self.own));
         }
     }
 }
@@ -179,7 +179,7 @@ fn is_live(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> bool {
 }
 
 /// True if the follower has flushed everything up to the high watermark.
-fn has_caught_up(led: &Led, links: &BTreeMap<NodeId, Link>, node: NodeId) -> bool {
+fn has_caught_up(led: &LeaderState, links: &BTreeMap<NodeId, Link>, node: NodeId) -> bool {
     let reached = led.reached.get(&node);
     reached.is_some_and(|it| *it >= led.committed) && is_live(links, node, led.set.id)
 }

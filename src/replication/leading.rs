@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::replicator::Wish;
+use super::replicator::IsrChange;
 use super::throttle::Window;
 use crate::base::limits::FOLLOWER_TIMEOUT;
 use crate::base::{NodeId, Span, Ticks};
@@ -13,7 +13,7 @@ use crate::log::{History, Offset};
 
 /// A set that this shard leads.
 #[derive(Debug)]
-pub struct Led {
+pub struct LeaderState {
     pub set: Arc<ReplicaSet>,
     pub has_partitions: bool,
     /// Up to which group each follower has everything of the set on its disk, in this epoch.
@@ -37,7 +37,7 @@ pub struct Led {
     pub is_refused: bool,
 }
 
-impl Led {
+impl LeaderState {
     pub fn new(set: Arc<ReplicaSet>) -> Self {
         assert_leader_is_in_sync(&set);
         Self {
@@ -74,8 +74,8 @@ impl Led {
     }
 
     /// Returns the proposal to remove a replica from the ISR, or None while another is pending.
-    pub fn propose_shrink(&mut self, node: NodeId) -> Option<Wish> {
-        Some(Wish::Leave {
+    pub fn propose_shrink(&mut self, node: NodeId) -> Option<IsrChange> {
+        Some(IsrChange::Leave {
             set: self.set.id,
             version: self.begin_proposal()?,
             node,
@@ -150,8 +150,8 @@ pub struct Sending {
     /// Frames that it has confirmed.
     pub confirmed: u64,
     /// Those that it has not: of which group each is, its bytes, and when it was sent.
-    pub owed: VecDeque<(Sequence, usize, Ticks)>,
-    pub owed_bytes: usize,
+    pub unacknowledged: VecDeque<(Sequence, usize, Ticks)>,
+    pub unacknowledged_bytes: usize,
     /// The time that frames and their acknowledgement currently spend on the link.
     pub link_delay: Span,
     /// When the follower last confirmed a frame.
@@ -167,8 +167,8 @@ impl Sending {
         Self {
             sent: sealed,
             confirmed: 0,
-            owed: VecDeque::new(),
-            owed_bytes: 0,
+            unacknowledged: VecDeque::new(),
+            unacknowledged_bytes: 0,
             link_delay: Span(0),
             progressed: Ticks(0),
             catch_up: Window::default(),
@@ -188,15 +188,15 @@ impl Sending {
         })
     }
 
-    pub fn owe(&mut self, group: Sequence, bytes: usize, now: Ticks) {
-        let last = self.owed.back().map_or(group, |last| last.0);
+    pub fn on_sent(&mut self, group: Sequence, bytes: usize, now: Ticks) {
+        let last = self.unacknowledged.back().map_or(group, |last| last.0);
         assert!(last <= group, "write groups go back: {last:?} -> {group:?}");
-        self.owed.push_back((group, bytes, now));
-        self.owed_bytes += bytes;
+        self.unacknowledged.push_back((group, bytes, now));
+        self.unacknowledged_bytes += bytes;
     }
 
     pub fn frames_sent(&self) -> u64 {
-        self.confirmed + self.owed.len() as u64
+        self.confirmed + self.unacknowledged.len() as u64
     }
 
     /// The follower has this number of frames on its disk. Returns the group of the last one.
@@ -204,10 +204,10 @@ impl Sending {
         self.catch_up.on_acknowledged(frames, now);
         let mut last = None;
         while self.confirmed < frames
-            && let Some((group, bytes, _)) = self.owed.pop_front()
+            && let Some((group, bytes, _)) = self.unacknowledged.pop_front()
         {
             self.confirmed += 1;
-            self.owed_bytes -= bytes;
+            self.unacknowledged_bytes -= bytes;
             self.progressed = now;
             last = Some(group);
         }
@@ -216,15 +216,15 @@ impl Sending {
 
     /// Everything that was sent of groups up to this one is on the follower's disk.
     pub fn reached(&self) -> Sequence {
-        let first = self.owed.front();
+        let first = self.unacknowledged.front();
         first.map_or(self.sent, |(group, _, _)| {
             Sequence(group.0.saturating_sub(1))
         })
     }
 
-    /// Since when the follower owes an answer.
+    /// When the oldest unacknowledged frame was sent.
     pub fn waits_since(&self) -> Option<Ticks> {
-        self.owed.front().map(|(_, _, since)| *since)
+        self.unacknowledged.front().map(|(_, _, since)| *since)
     }
 
     /// True if the follower has made no progress for too long. A long queue alone only slows

@@ -1,17 +1,17 @@
 //! Replication: what the leader of a replica set sends to its followers, and what they answer.
 //!
-//! Knows: replica sets and their epochs, links between shards of equal number, how far each
-//! follower has come, when a record is on enough of them.
-//! Must not know: sockets, clients, requests; who decides about leaders.
+//! Knows: replica sets and their leader epochs, links between shards of equal number, how far each
+//! follower has flushed, when the high watermark advances, when the ISR should change.
+//! Must not know: sockets, clients, requests; how the controller elects leaders.
 //! May use: `base`, `runtime` (data types), `journal`, `log`, `cluster`.
 //!
 //! A leader pushes the write groups of its journal as soon as they are sealed, while its own device
-//! still writes them; one number per link confirms them. So partitions cost nothing for each
-//! follower while all is well. Whenever a link or an epoch begins, both sides first compare what
-//! they have (`Frame::Begin`). Only then does a follower cut records.
+//! still writes them; one number per link confirms them. So an idle partition costs nothing.
+//! Whenever a link or a leader epoch begins, both sides first compare their logs (`Frame::Begin`).
+//! Only then does a follower truncate.
 //!
-//! Begin at `replicator`, then `comparing`, `sending`, `leading` and `following`; `frame` is what
-//! travels.
+//! Begin at `replicator`, then `comparing`, `sending`, `following` and `isr`. `frame` has the
+//! messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged records.
 
 /// True for a mistake that a test has planted: in this replicator, or by name for its thread.
 macro_rules! planted {
@@ -100,5 +100,5 @@ mod tests;
 pub use frame::Frame;
 pub use health::{Health, Pulse};
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
-pub use replicator::{Replicator, Seat, Wish};
+pub use replicator::{IsrChange, Replicator, Seat, ShardStorage, Wish};
 pub use throttle::{FOLLOWER_RATE, LEADER_RATE};

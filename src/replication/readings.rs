@@ -1,4 +1,4 @@
-//! What the followers of one shard owe it, for metrics.
+//! Metrics of the followers' lag.
 
 use super::leading::{Phase, Sending};
 use super::replicator::Replicator;
@@ -24,8 +24,8 @@ static BEHIND: Metric = Metric::gauge(
 /// How far a follower is behind, over all sets that are led here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {
-    owed_bytes: usize,
-    owed_for: Span,
+    unacknowledged_bytes: usize,
+    waited: Span,
     behind: usize,
 }
 
@@ -37,8 +37,8 @@ impl Lag {
         });
         let waits_since = sending.waits_since();
         Self {
-            owed_bytes: sending.owed_bytes,
-            owed_for: waits_since.map_or(Span(0), |since| now.since(since)),
+            unacknowledged_bytes: sending.unacknowledged_bytes,
+            waited: waits_since.map_or(Span(0), |since| now.since(since)),
             behind: behind.sum(),
         }
     }
@@ -56,8 +56,11 @@ impl Replicator {
             out.push(reading.of("node", node.broker_id().to_string()));
         };
         for (node, lag) in followers {
-            add(node, Reading::whole(&OWED_BYTES, lag.owed_bytes as u64));
-            add(node, Reading::seconds(&OWED_SECONDS, lag.owed_for));
+            add(
+                node,
+                Reading::whole(&OWED_BYTES, lag.unacknowledged_bytes as u64),
+            );
+            add(node, Reading::seconds(&OWED_SECONDS, lag.waited));
             add(node, Reading::whole(&BEHIND, lag.behind as u64));
         }
     }
@@ -75,8 +78,8 @@ mod tests {
     #[test]
     fn what_a_follower_owes_falls_as_it_confirms_and_what_it_lacks_is_counted_apart() {
         let mut sending = Sending::new(Sequence(0));
-        sending.owe(Sequence(1), 100, Ticks(0) + Span::seconds(1));
-        sending.owe(Sequence(2), 10, Ticks(0) + Span::seconds(2));
+        sending.on_sent(Sequence(1), 100, Ticks(0) + Span::seconds(1));
+        sending.on_sent(Sequence(2), 10, Ticks(0) + Span::seconds(2));
         let lacking = [(StreamId(7), Offset(0)), (StreamId(8), Offset(5))];
         let filling = Phase::Filling(BTreeMap::from(lacking));
         sending.sets.insert(SetId(1), filling);
@@ -86,9 +89,9 @@ mod tests {
         sending.confirmed(1, now);
         let after = Lag::of(&sending, now);
 
-        let lag = |owed_bytes, seconds| Lag {
-            owed_bytes,
-            owed_for: Span::seconds(seconds),
+        let lag = |unacknowledged_bytes, seconds| Lag {
+            unacknowledged_bytes,
+            waited: Span::seconds(seconds),
             behind: 2,
         };
         assert_eq!((before, after), (lag(110, 3), lag(10, 2)));

@@ -1,11 +1,11 @@
-//! One shard's replica sets and its links: what it leads, what it follows, and whom it waits for.
+//! One shard's replica sets and links: its role in each set, and the dispatch of frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::following::{Receiving, Trouble};
 use super::frame::Frame;
-use super::leading::{Led, Phase, Sending};
+use super::leading::{LeaderState, Phase, Sending};
 use super::resting::Resting;
 use super::throttle::Throttle;
 use crate::base::{NodeId, Now, ShardId, Ticks, is_planted};
@@ -16,27 +16,27 @@ use crate::log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
 /// Reads of this room are numbered from here on, those of others from 1.
 pub const FIRST_READ: u64 = 1 << 63;
 
-/// What a shard has: its journal and its partitions.
-pub struct Seat<'a> {
+/// The journal and the partitions of one shard.
+pub struct ShardStorage<'a> {
     pub journal: &'a mut Journal,
     pub partitions: &'a mut Partitions,
 }
 
-/// A change of a set that its leader wants of the quorum. `version` is the one that it knows.
+/// A proposal to the controller about a set. `version` is that of the set, as its leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
-    /// The node has all that is committed.
+pub enum IsrChange {
+    /// Expands the ISR by a replica that has all committed records.
     Enter {
         set: SetId,
         version: u32,
         node: NodeId,
     },
-    /// The node is not waited for any more.
+    /// Shrinks the ISR. A leader that names itself resigns.
     Leave {
         set: SetId,
         version: u32,
         node: NodeId,
-        /// It lacks what it had confirmed, and must not lead before it has that again.
+        /// The replica lacks records that it had confirmed, and must not stay eligible to lead.
         has_lost: bool,
     },
     /// The leader of this epoch lacks records that this replica has, and another is to lead.
@@ -55,10 +55,16 @@ pub enum Wish {
     },
 }
 
-/// This shard's part in a set.
+/// The names of these types in release 0.2.0.
+#[doc(hidden)]
+pub type Wish = IsrChange;
+#[doc(hidden)]
+pub type Seat<'a> = ShardStorage<'a>;
+
+/// This shard's role in a set.
 #[derive(Debug)]
 pub enum Role {
-    Leads(Led),
+    Leads(LeaderState),
     Follows {
         leader: Option<NodeId>,
         epoch: LeaderEpoch,
@@ -114,7 +120,7 @@ pub struct Replicator {
     /// computed. They cannot advance before one of these does.
     progress: (Sequence, Sequence, u64),
     pub(super) out: Vec<(NodeId, Frame)>,
-    pub(super) wishes: Vec<Wish>,
+    pub(super) proposals: Vec<IsrChange>,
     /// How often this shard has begun to lead a set.
     pub(super) led: u64,
     pub(super) resting: Resting,
@@ -144,7 +150,7 @@ impl Replicator {
             inputs: 0,
             progress: Default::default(),
             out: Vec::new(),
-            wishes: Vec::new(),
+            proposals: Vec::new(),
             led: 0,
             resting: Resting::default(),
             throttle: Throttle::default(),
@@ -173,8 +179,8 @@ impl Replicator {
         std::mem::take(&mut self.out)
     }
 
-    pub fn wishes(&mut self) -> Vec<Wish> {
-        std::mem::take(&mut self.wishes)
+    pub fn wishes(&mut self) -> Vec<IsrChange> {
+        std::mem::take(&mut self.proposals)
     }
 
     /// Returns the errors for which this follower has refused a set since the last call.
@@ -204,9 +210,13 @@ impl Replicator {
         roles.any(|role| matches!(role, Role::Leads(led) if led.set.in_sync.len() > 1))
     }
 
-    /// The metadata has changed, and is applied to the partitions. Returns the tokens of producers
-    /// who waited for a leader that this shard is not any more.
-    pub fn metadata_changed(&mut self, metadata: &Metadata, seat: &mut Seat<'_>) -> Vec<AckToken> {
+    /// The metadata has changed, and is applied to the partitions. Returns the tokens of the
+    /// appends that waited in sets which this shard no longer leads.
+    pub fn metadata_changed(
+        &mut self,
+        metadata: &Metadata,
+        seat: &mut ShardStorage<'_>,
+    ) -> Vec<AckToken> {
         self.inputs += 1;
         self.version = metadata.version();
         self.has_new_frames = metadata.level() >= REPAIR_LEVEL;
@@ -234,7 +244,7 @@ impl Replicator {
     fn set_changed(
         &mut self,
         set: &Arc<ReplicaSet>,
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
         refused: &mut Vec<AckToken>,
     ) {
         let leads = set.leader == Some(self.own);
@@ -291,9 +301,9 @@ impl Replicator {
         }
     }
 
-    fn led(&mut self, set: &Arc<ReplicaSet>) -> Led {
+    fn led(&mut self, set: &Arc<ReplicaSet>) -> LeaderState {
         self.led += 1;
-        let mut led = Led::new(set.clone());
+        let mut led = LeaderState::new(set.clone());
         if planted!(self, ReachedKept) {
             let all = self.links.iter().filter(|(_, link)| link.is_up);
             let reached = all.map(|(node, link)| (*node, link.sending.sent));
@@ -370,7 +380,13 @@ impl Replicator {
     }
 
     /// A frame came. False: it is malformed, and the link is to be closed.
-    pub fn hear(&mut self, from: NodeId, frame: Frame, seat: &mut Seat<'_>, now: Now) -> bool {
+    pub fn hear(
+        &mut self,
+        from: NodeId,
+        frame: Frame,
+        seat: &mut ShardStorage<'_>,
+        now: Now,
+    ) -> bool {
         let Some(link) = self.links.get_mut(&from).filter(|link| link.is_up) else {
             return true;
         };
@@ -379,7 +395,7 @@ impl Replicator {
     }
 
     /// Deals with what came, up to what must wait.
-    fn read_inbox(&mut self, from: NodeId, seat: &mut Seat<'_>, now: Now) -> bool {
+    fn read_inbox(&mut self, from: NodeId, seat: &mut ShardStorage<'_>, now: Now) -> bool {
         while let Some(link) = self.links.get_mut(&from)
             && let Some(frame) = link.receiving.inbox.pop_front()
         {
@@ -401,7 +417,7 @@ impl Replicator {
         &mut self,
         from: NodeId,
         frame: &Frame,
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
         now: Now,
     ) -> Result<(), Trouble> {
         match frame {
@@ -464,7 +480,10 @@ impl Replicator {
         }
         let last = sending.confirmed(frames, now.ticks);
         if confirms_group {
-            let same = sending.owed.iter().take_while(|owed| Some(owed.0) == last);
+            let same = sending
+                .unacknowledged
+                .iter()
+                .take_while(|unacknowledged| Some(unacknowledged.0) == last);
             sending.confirmed(frames + same.count() as u64, now.ticks);
         }
         Ok(())
@@ -501,7 +520,7 @@ impl Replicator {
 
     /// Once a turn, after the journal has moved: sends what was sealed, confirms what was flushed,
     /// commits what enough replicas have. Returns links to be closed, as what came is malformed.
-    pub fn end_turn(&mut self, seat: &mut Seat<'_>, now: Now) -> Vec<NodeId> {
+    pub fn end_turn(&mut self, seat: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
         let nodes: Vec<NodeId> = self.links.keys().copied().collect();
         for node in nodes {

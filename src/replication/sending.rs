@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
 use super::leading::{Need, Phase, Sending};
-use super::replicator::{Replicator, Role, Seat};
+use super::replicator::{Replicator, Role, ShardStorage};
 use crate::base::scale::scaled_in_tests;
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
@@ -20,7 +20,7 @@ pub(super) fn unacknowledged_bytes_max() -> usize {
 
 impl Replicator {
     /// Sends what was sealed since the last time.
-    pub(super) fn push(&mut self, node: NodeId, seat: &mut Seat<'_>, now: Now) {
+    pub(super) fn push(&mut self, node: NodeId, seat: &mut ShardStorage<'_>, now: Now) {
         let sends_cut = planted!(self, CutSent);
         let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) else {
             return;
@@ -39,7 +39,7 @@ impl Replicator {
             return sets.into_iter().for_each(|set| self.begin(set, node));
         };
         for group in groups {
-            if sending.owed_bytes > unacknowledged_bytes_max() {
+            if sending.unacknowledged_bytes > unacknowledged_bytes_max() {
                 return;
             }
             let mut entries = Entries {
@@ -81,7 +81,7 @@ impl Replicator {
 
     /// Reads what a follower lacks, the most urgent set first, until a read has to wait for the
     /// disk.
-    pub(super) fn fill_all(&mut self, node: NodeId, seat: &mut Seat<'_>, now: Now) {
+    pub(super) fn fill_all(&mut self, node: NodeId, seat: &mut ShardStorage<'_>, now: Now) {
         let by_number = planted!(self, FilledByNumber);
         loop {
             let is_reading = self.reads.values().any(|(reader, _, _)| *reader == node);
@@ -93,7 +93,7 @@ impl Replicator {
                 return;
             };
             let sending = &mut link.sending;
-            if sending.owed_bytes > unacknowledged_bytes_max() {
+            if sending.unacknowledged_bytes > unacknowledged_bytes_max() {
                 return;
             }
             let need = |set| match self.roles.get(&set) {
@@ -143,7 +143,7 @@ impl Replicator {
         node: NodeId,
         set: SetId,
         (stream, done): (StreamId, ReadDone),
-        seat: &mut Seat<'_>,
+        seat: &mut ShardStorage<'_>,
         now: Now,
     ) {
         if has_found_damage(stream, &done, seat) {
@@ -197,7 +197,7 @@ impl Replicator {
     }
 
     /// A read that this room asked for has ended.
-    pub fn read_ended(&mut self, done: ReadDone, seat: &mut Seat<'_>, now: Now) {
+    pub fn read_ended(&mut self, done: ReadDone, seat: &mut ShardStorage<'_>, now: Now) {
         if let Some((node, set, stream)) = self.reads.remove(&done.token) {
             // What found nothing is tried again: only memory knows that there is no more.
             let is_empty = matches!(&done.result, Ok(slices) if slices.is_empty());
@@ -238,7 +238,7 @@ fn read_for_catch_up(
     token: ReadToken,
     stream: StreamId,
     from: Offset,
-    seat: &mut Seat<'_>,
+    seat: &mut ShardStorage<'_>,
 ) -> Option<ReadDone> {
     if let Some(marker) = seat.partitions.gap_marker(stream, from) {
         let result = Ok(vec![marker]);
@@ -260,7 +260,7 @@ fn read_for_catch_up(
 
 /// True if the read has failed on damage that is now waiting for a repair. Catch-up then goes on up
 /// to the damage, and waits there.
-fn has_found_damage(stream: StreamId, done: &ReadDone, seat: &mut Seat<'_>) -> bool {
+fn has_found_damage(stream: StreamId, done: &ReadDone, seat: &mut ShardStorage<'_>) -> bool {
     let Err(JournalError::Lost { first, .. }) = done.result else {
         return false;
     };
@@ -280,6 +280,6 @@ fn send(
     now: Now,
 ) {
     let bytes = entries.payloads.iter().map(Bytes::len).sum::<usize>();
-    sending.owe(sending.sent, bytes + entries.rows.len(), now.ticks);
+    sending.on_sent(sending.sent, bytes + entries.rows.len(), now.ticks);
     out.push((node, Frame::Entries(entries)));
 }

@@ -17,7 +17,9 @@ use crate::cluster::{
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::Journal;
-use crate::replication::{FOLLOWER_RATE, Frame, LEADER_RATE, Repairer, Replicator, Seat, Wish};
+use crate::replication::{
+    FOLLOWER_RATE, Frame, IsrChange, LEADER_RATE, Repairer, Replicator, ShardStorage,
+};
 use crate::runtime::{Actions, BlockPool};
 use crate::shares::SHARES_TOPIC;
 use crate::txn::TRANSACTIONS_TOPIC;
@@ -425,14 +427,14 @@ impl Shard {
                 );
             }
         }
-        for wish in nodes.replicator.wishes() {
-            self.wish(wish);
+        for change in nodes.replicator.wishes() {
+            self.propose_isr_change(change);
         }
     }
 
-    fn wish(&mut self, wish: Wish) {
-        let command = match wish {
-            Wish::Enter { set, version, node } => {
+    fn propose_isr_change(&mut self, change: IsrChange) {
+        let command = match change {
+            IsrChange::Enter { set, version, node } => {
                 // The one that has confirmed it. Another may be there by now, with another disk.
                 let linked = self.nodes.as_ref().and_then(|it| it.peers.contact(node));
                 Command::EnterInSync {
@@ -442,7 +444,7 @@ impl Shard {
                     process: linked.map_or(0, |contact| contact.process),
                 }
             }
-            Wish::Leave {
+            IsrChange::Leave {
                 set,
                 version,
                 node,
@@ -453,7 +455,7 @@ impl Shard {
                 node,
                 has_lost,
             },
-            Wish::Distrust {
+            IsrChange::Distrust {
                 set,
                 epoch,
                 is_committed,
@@ -466,7 +468,7 @@ impl Shard {
                 }
                 Command::DistrustLeader { set, epoch, by }
             }
-            Wish::Resign { set, epoch, to } => {
+            IsrChange::Resign { set, epoch, to } => {
                 tracing::error!(
                     ?set,
                     "this disk has lost records, so another replica takes over; they are repaired \
@@ -476,17 +478,17 @@ impl Shard {
                 Command::DistrustLeader { set, epoch, by }
             }
         };
-        self.propose(vec![command], Call::Replicas(wish));
+        self.propose(vec![command], Call::Replicas(change));
     }
 
     /// The quorum has decided about a replica.
-    pub(super) fn wish_ended(&mut self, wish: Wish, outcomes: &[Outcome]) {
+    pub(super) fn on_isr_change_decided(&mut self, change: IsrChange, outcomes: &[Outcome]) {
         if let Some(nodes) = self
             .nodes
             .as_mut()
             .filter(|_| outcomes.iter().any(Result::is_err))
         {
-            nodes.replicator.refused(wish);
+            nodes.replicator.refused(change);
         }
     }
 }
@@ -498,7 +500,7 @@ impl Nodes {
         node: NodeId,
         frame: &Bytes,
         quorum: Option<&mut QuorumLog>,
-        mut seat: Seat<'_>,
+        mut seat: ShardStorage<'_>,
         now: Now,
     ) -> bool {
         match (frame.first(), quorum) {

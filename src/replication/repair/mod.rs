@@ -24,14 +24,14 @@ mod tail;
 pub use repairer::{Context, Repairer};
 pub use report::RepairEvent;
 
-use super::replicator::{Replicator, Role, Seat, Wish};
+use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
 use crate::base::NodeId;
 use crate::cluster::{ReplicaSet, SetId};
 use crate::log::{LeaderEpoch, SetNumber};
 
 impl Replicator {
     /// Tells the log when this replica has caught up with a set and may lead it again.
-    pub(super) fn note_filled(&self, set: &ReplicaSet, seat: &mut Seat<'_>) {
+    pub(super) fn note_filled(&self, set: &ReplicaSet, seat: &mut ShardStorage<'_>) {
         let before = self.roles.get(&set.id);
         if matches!(before, Some(Role::Follows { has_all: false, .. })) && set.may_lead(self.own) {
             seat.partitions.filled(SetNumber(set.id.0));
@@ -62,8 +62,8 @@ impl Replicator {
         let mut nodes = led.set.nodes.iter().copied();
         let next = nodes.find(|node| self.is_linked(*node) && led.set.may_lead(*node));
         let epoch = led.set.epoch;
-        self.wishes
-            .extend(next.map(|to| Wish::Resign { set, epoch, to }));
+        self.proposals
+            .extend(next.map(|to| IsrChange::Resign { set, epoch, to }));
         next.is_some()
     }
 }

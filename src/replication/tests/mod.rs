@@ -304,7 +304,7 @@ impl Cluster {
         let id = node.id;
         let now = node.world.now;
         let replicator = node.replicator.as_mut().expect("it is up");
-        let mut seat = Seat {
+        let mut seat = ShardStorage {
             journal: &mut node.world.journal,
             partitions: &mut node.world.partitions,
         };
@@ -332,19 +332,21 @@ impl Cluster {
             }
         }
         if !self.nodes[place].is_mute {
-            wishes.into_iter().for_each(|wish| self.wish(place, wish));
+            wishes
+                .into_iter()
+                .for_each(|change| self.propose_isr_change(place, change));
         }
     }
 
-    fn wish(&mut self, place: usize, wish: Wish) {
-        let command = match wish {
-            Wish::Enter { set, version, node } => Command::EnterInSync {
+    fn propose_isr_change(&mut self, place: usize, change: IsrChange) {
+        let command = match change {
+            IsrChange::Enter { set, version, node } => Command::EnterInSync {
                 set,
                 version,
                 node,
                 process: self.greeted[&(self.nodes[place].id, node)],
             },
-            Wish::Leave {
+            IsrChange::Leave {
                 set,
                 version,
                 node,
@@ -355,15 +357,15 @@ impl Cluster {
                 node,
                 has_lost,
             },
-            Wish::Distrust { set, epoch, .. } => {
+            IsrChange::Distrust { set, epoch, .. } => {
                 let by = self.nodes[place].id;
                 Command::DistrustLeader { set, epoch, by }
             }
-            Wish::Resign { set, epoch, to } => Command::DistrustLeader { set, epoch, by: to },
+            IsrChange::Resign { set, epoch, to } => Command::DistrustLeader { set, epoch, by: to },
         };
         if self.decide(&command).is_err() {
             let replicator = self.nodes[place].replicator.as_mut();
-            replicator.expect("it is up").refused(wish);
+            replicator.expect("it is up").refused(change);
         }
     }
 
@@ -384,7 +386,7 @@ impl Cluster {
                 let frame = Frame::decode(&bytes.into()).expect("it was whole");
                 self.cut_for(place, &frame);
                 let node = &mut self.nodes[place];
-                let mut seat = Seat {
+                let mut seat = ShardStorage {
                     journal: &mut node.world.journal,
                     partitions: &mut node.world.partitions,
                 };
@@ -564,7 +566,7 @@ impl Node {
                 }
             }
         }
-        let mut seat = Seat {
+        let mut seat = ShardStorage {
             journal: &mut self.world.journal,
             partitions: &mut self.world.partitions,
         };

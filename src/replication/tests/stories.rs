@@ -159,19 +159,20 @@ fn a_record_waits_for_the_disk_of_each_follower() {
 fn a_burst_puts_no_slow_follower_out_of_sync() {
     fn story(cluster: &mut Cluster, cast: &Cast) {
         let Cast { leader, one, .. } = *cast;
-        let mut owed_max = 0;
+        let mut unacknowledged_max = 0;
         for round in 0..600 {
             cluster.nodes[one].is_stuck = round % 10 != 0;
             cluster.append(leader, cast.stream);
             cluster.pass();
             let own = cluster.nodes[leader].replicator.as_ref();
             let link = own.and_then(|own| own.links.get(&NODES[one]));
-            owed_max = owed_max.max(link.map_or(0, |link| link.sending.owed_bytes));
+            unacknowledged_max =
+                unacknowledged_max.max(link.map_or(0, |link| link.sending.unacknowledged_bytes));
             assert!(cluster.is_in_sync(one, cast.stream), "round {round}");
         }
         assert!(
-            owed_max > sending::unacknowledged_bytes_max(),
-            "{owed_max} are no burst"
+            unacknowledged_max > sending::unacknowledged_bytes_max(),
+            "{unacknowledged_max} are no burst"
         );
     }
     play(story, &[]);

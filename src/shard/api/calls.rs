@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::base::IdMap;
 use crate::base::limits::MESH_CALLS_MAX;
-use crate::replication::Wish;
+use crate::replication::IsrChange;
 use crate::shard::api::configs::alter_configs::AlterConfigsCall;
 use crate::shard::api::fetch::FetchCall;
 use crate::shard::api::groups::GroupCall;
@@ -57,7 +57,7 @@ pub enum Call {
     /// The commands of a listener update, which shard 0 proposes.
     ListenerUpdate,
     /// A replica that is to be waited for, or not any more.
-    Replicas(Wish),
+    Replicas(IsrChange),
     /// The outcome is ignored.
     Detached,
 }
@@ -184,7 +184,7 @@ impl Shard {
             Some(Call::Features(context)) => self.features_updated(*context, &outcomes),
             Some(Call::ProducerIdBlock) => self.block_came(&outcomes),
             Some(Call::ListenerUpdate) => self.listener_update_decided(outcomes),
-            Some(Call::Replicas(wish)) => self.wish_ended(wish, &outcomes),
+            Some(Call::Replicas(change)) => self.on_isr_change_decided(change, &outcomes),
             Some(Call::Detached) | None => {}
             Some(
                 call @ (Call::Produce(_)

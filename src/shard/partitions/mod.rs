@@ -29,7 +29,7 @@ use crate::log::{
     AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, Inquiry, LogError, Partitions,
     RetentionClock, Round, Settled, WatchToken,
 };
-use crate::replication::Seat;
+use crate::replication::ShardStorage;
 use crate::replication::replicator::FIRST_READ;
 use crate::runtime::{DiskDone, DiskOp};
 use crate::shard::message::{Message, Outbox};
@@ -260,8 +260,8 @@ impl Owner {
     }
 
     /// What replication works with.
-    pub fn seat(&mut self) -> Seat<'_> {
-        Seat {
+    pub fn seat(&mut self) -> ShardStorage<'_> {
+        ShardStorage {
             journal: &mut self.journal,
             partitions: &mut self.partitions,
         }
