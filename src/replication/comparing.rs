@@ -171,7 +171,7 @@ impl Replicator {
             ends,
         };
         self.out.push((from, align));
-        if lacks && !planted!(self, LossOverlooked) && !planted!(self, UnfilledInSync) {
+        if lacks && !planted!(self, LossOverlooked | UnfilledInSync) {
             self.disqualify(set, from);
         }
     }
@@ -203,7 +203,7 @@ impl Replicator {
         seat: &ShardStorage<'_>,
     ) -> Option<bool> {
         // If a test plants `LeaverForgotten`, this check would hide it.
-        if planted!(self, ShownCut) || planted!(self, LeaverForgotten) {
+        if planted!(self, ShownCut | LeaverForgotten) {
             return None;
         }
         let kept_until = || {

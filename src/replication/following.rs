@@ -128,7 +128,7 @@ impl Replicator {
             }
             return Ok(());
         }
-        if planted!(self, SkippedConfirmed) || planted!(self, UnknownPassedOver) {
+        if planted!(self, SkippedConfirmed | UnknownPassedOver) {
             return Ok(());
         }
         // The partition is deleted here or in another set already, or its set is not followed.

@@ -13,12 +13,13 @@
 //! Begin at `replicator`, then `comparing`, `sending`, `following` and `isr`. `frame` has the
 //! messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged records.
 
-/// True for a mistake that a test has planted: in this replicator, or by name for its thread.
+/// True if a test has planted one of these mistakes: in this replicator, or by name for its thread.
 macro_rules! planted {
-    ($own:expr, $plant:ident) => {{
+    ($own:expr, $($plant:ident)|+) => {{
         #[cfg(test)]
-        let is_planted =
-            $own.plant == Some(super::Plant::$plant) || crate::base::is_planted(stringify!($plant));
+        let is_planted = $(
+            $own.plant == Some(super::Plant::$plant) || crate::base::is_planted(stringify!($plant))
+        )||+;
         #[cfg(not(test))]
         let is_planted = false;
         is_planted
