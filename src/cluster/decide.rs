@@ -410,11 +410,11 @@ impl Metadata {
 
     /// The shards that take `count` new partitions, in turn.
     fn shards_for(&self, count: u32, placement: &Placement) -> Result<Vec<ShardId>, Refusal> {
-        let mut shards: Vec<ShardId> = self
-            .nodes
-            .values()
-            .flat_map(|s| s.iter().copied())
-            .collect();
+        // In a cluster, a partition without a replica set is on the founding node.
+        let founder = self.founder.filter(|_| !self.members.facts.is_empty());
+        let nodes = self.nodes.iter();
+        let nodes = nodes.filter(|(node, _)| founder.is_none_or(|founder| founder == **node));
+        let mut shards: Vec<ShardId> = nodes.flat_map(|(_, it)| it.iter().copied()).collect();
         shards.sort_by_key(|shard| (self.load(*shard), *shard));
         match placement {
             Placement::Spread | Placement::Replicated { .. } => {}

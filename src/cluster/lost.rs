@@ -143,6 +143,28 @@ mod tests {
     }
 
     #[test]
+    fn new_partitions_of_an_unreplicated_topic_go_to_shards_of_its_node() {
+        let (mut metadata, _) = grown(LOST_LEVEL);
+        let register = Command::RegisterNode {
+            node: SECOND,
+            shards: (0..4).map(ShardId).collect(),
+        };
+        let grow = Command::CreatePartitions {
+            id: Uuid::from_u128(7),
+            total: 4,
+            placement: Placement::Spread,
+        };
+
+        for command in [register, grow] {
+            metadata.apply(&command).expect("it is possible");
+        }
+
+        let topic = metadata.topic("old").expect("it is there");
+        let shards: Vec<u16> = topic.partitions().map(|place| place.shard.0).collect();
+        assert_eq!(shards, [0, 1, 0, 1]);
+    }
+
+    #[test]
     fn nothing_is_noted_that_an_older_node_would_forget() {
         let (mut metadata, places) = grown(LOST_LEVEL - 1);
 

@@ -259,8 +259,8 @@ fn the_scrub_repairs_what_no_client_reads_on_leaders_and_followers() {
     let edits = [("log.scrub.interval.ms", 0, Some("10000"))];
     let response = cluster.ask(0, &edit_of(4, "", &edits), 1);
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
-    for node in 0..NODES {
-        cluster.flip_bit(node, VALUES[node].as_bytes(), IN_BATCH);
+    for (node, value) in (0..NODES).zip(VALUES) {
+        cluster.flip_bit(node, value.as_bytes(), IN_BATCH);
     }
 
     cluster.until("each has repaired its record", |cluster| {

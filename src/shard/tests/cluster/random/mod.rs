@@ -1,7 +1,7 @@
 //! Random clusters: each seed draws its own nodes, shards, links, topics, workload and faults, runs
 //! them, heals everything, and checks what clients were promised.
 //!
-//!     cargo test --profile sim --lib cluster::random          the kept seeds and a few others
+//!     cargo test --profile sim --lib cluster::random          a few seeds
 //!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     seeds 500 to 999
 //!     THALWEG_SIM_SEED=17 cargo test ...     one seed, with its events
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
@@ -30,8 +30,11 @@ use crate::base::plant::plant;
 use crate::runtime::sim::Tally;
 use run::run;
 
-/// Seeds that have found a fault.
-const KEPT_SEEDS: &[u64] = &[];
+/// Seeds that have found a fault. They run with any number of seeds from 0 on.
+const KEPT_SEEDS: &[u64] = &[
+    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
+    30, 31, 32, 33,
+];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 200;
 
