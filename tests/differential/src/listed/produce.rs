@@ -67,7 +67,7 @@ pub const LISTED: &[Listed] = &[
         &[["responses[*].partition_responses[0].log_append_time_ms", "<time>", "-1"]],
         "a duplicate's records keep their times; Kafka says LogAppendTime of a CreateTime topic"),
     listed("Produce", &["sequences/a first one that is not 0"],
-        &[["responses[*].partition_responses[0].log_append_time_ms", "<time>", "-1"]],
+        &[["responses[*].partition_responses[1].log_append_time_ms", "<time>", "-1"]],
         "Kafka appends it at once, so this retry is a duplicate; we first ask for earlier batches"),
     listed("Produce", &["epochs/epoch -1, sequence 0"], &[[CODE, "47", "87"]],
         "a producer id without an epoch is no batch of any producer"),
