@@ -314,9 +314,12 @@ fn an_unclean_election_says_first_what_it_would_lose() {
 
     let elect = "cluster elect --topic orders";
     let lossy = |told: &String| told.contains("loses any records from offset 10 on");
+    // The status recommends an election only when there is a controller to hold it.
+    let recommends = |status: &String| status.contains("thalweg cluster elect");
+    wait_for("the advice", || {
+        nodes.run("cluster status", "").filter(recommends)
+    });
     wait_for("a candidate", || nodes.run(elect, "").filter(lossy));
-    let status = nodes.try_to("cluster status", "").expect("it answers");
-    assert!(status.contains("thalweg cluster elect"), "{status}");
     let executed = nodes.try_to(&format!("{elect} --execute"), "");
     assert!(executed.as_ref().is_ok_and(lossy), "{executed:?}");
     nodes.begin(0);
