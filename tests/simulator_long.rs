@@ -2,7 +2,6 @@
 //!
 //!     cargo test --test simulator_long -- --nocapture
 //!     THALWEG_SIM_PARTITIONS=20000 cargo test --profile sim --test simulator_long -- --nocapture
-//!     THALWEG_SIM_SECONDS=10800 cargo test --profile sim --test simulator_long -- --nocapture
 
 #[path = "sim/broker.rs"]
 mod broker;
@@ -240,7 +239,9 @@ fn a_shard_serves_15_000_connections_and_closes_the_next_one() {
 #[test]
 fn a_trickle_keeps_the_disk_within_twice_the_data_and_four_segments() {
     let _alone = ALONE.lock();
-    let seconds = number_from("THALWEG_SIM_SECONDS", 1_200);
+    // The bound is promised for an hour of retention. With segments of 2 MiB it is too tight to
+    // judge by: 1,200 s take eight or nine of them, depending on the seed, and 8.4 are allowed.
+    let seconds = number_from("THALWEG_SIM_SECONDS", 10_800);
     // A third of the run; for the full three hours, the hour that is promised.
     let retention = seconds / 3;
     let segment = ByteCount((2 << 20).max(retention * (16 << 20) / 3_600));
