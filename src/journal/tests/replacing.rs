@@ -37,7 +37,7 @@ impl World {
         self.reopen().expect("the journal opens");
     }
 
-    /// Lets the scrub work for so many seconds, and returns what it found.
+    /// Runs the scrub for `seconds` of simulated time and returns the damaged ranges it found.
     fn scrub_for(&mut self, seconds: u64, settings: ScrubSettings) -> Vec<LostRange> {
         let mut found = Vec::new();
         for _ in 0..seconds {

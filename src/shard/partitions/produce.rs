@@ -15,8 +15,8 @@ use super::Owner;
 use super::acks::ReplyId;
 use super::refusals::Batch;
 
-/// For so long after a partition is created, batches may arrive that were in flight behind one that
-/// was refused as unknown.
+/// A partition counts as new for 10 s after its creation. In that time a producer's batch may
+/// arrive whose predecessor was refused because the partition did not exist yet.
 const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 
 /// The connection that a request came from, and its shard: their batches are appended in order.

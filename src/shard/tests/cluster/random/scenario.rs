@@ -40,7 +40,7 @@ pub struct Scenario {
     /// Disks become full, or hang.
     pub has_disk_faults: bool,
     pub has_slow_links: bool,
-    /// On average one fault in so many steps.
+    /// The average number of simulation steps between two faults.
     pub fault_steps: u64,
     /// Each bit allows one kind of fault: a fault that is always there would hide others.
     pub fault_kinds: u64,
