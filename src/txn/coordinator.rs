@@ -477,7 +477,7 @@ impl Transactions {
             return self.set_alarm(id, Some(now.ticks + RETRY_WAIT));
         };
         out.held_up.push(HeldUp::by(id, transaction, now.wall));
-        let next = transaction.shut_out(now.wall);
+        let next = transaction.aborted_by_coordinator(now.wall);
         self.write(id.clone(), Some(next), None, out);
     }
 

@@ -19,6 +19,9 @@ use crate::base::{WallMs, varint};
 const LAST_ID: u32 = 0;
 const NEXT_ID: u32 = 1;
 const CLIENT_VERSION: u32 = 2;
+/// Our tagged field for the epoch that InitProducerId replaced, so that the next coordinator
+/// recognises a retry. Kafka and earlier versions skip it.
+const LAST_EPOCH: u32 = CLIENT_TAG + 1;
 
 /// The `transaction.version` of clients that go on with another epoch.
 const RENEWING: i16 = 2;
@@ -96,6 +99,9 @@ fn put_tags(out: &mut Vec<u8>, transaction: &Transaction) {
     if !transaction.client.is_empty() {
         tags.push((CLIENT_TAG, transaction.client.as_bytes().to_vec()));
     }
+    if transaction.state == State::Empty && transaction.last_epoch >= 0 {
+        tags.push((LAST_EPOCH, transaction.last_epoch.to_be_bytes().to_vec()));
+    }
     varint::put(out, tags.len() as u32);
     for (tag, value) in tags {
         varint::put(out, tag);
@@ -163,6 +169,7 @@ fn take_tag(transaction: &mut Transaction, tag: u32, mut value: &[u8]) -> Option
         NEXT_ID => transaction.next_id = value.try_get_i64().ok()?,
         CLIENT_VERSION => transaction.is_renewed = value.try_get_i16().ok()? >= RENEWING,
         CLIENT_TAG => transaction.client = std::str::from_utf8(value).ok()?.into(),
+        LAST_EPOCH => transaction.last_epoch = value.try_get_i16().ok()?,
         _ => {}
     }
     Some(())

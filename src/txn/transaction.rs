@@ -67,7 +67,7 @@ pub(super) struct Transaction {
     /// The id that it goes on with when this transaction is complete, as its epochs are used up;
     /// -1: the one that it has.
     pub next_id: i64,
-    /// Its client goes on with another epoch after each end (`Then::NextEpoch`).
+    /// The last end of a transaction bumped the epoch by one, for the same client to go on with.
     pub is_renewed: bool,
     pub timeout_ms: i32,
     pub state: State,
@@ -126,10 +126,12 @@ impl Transaction {
         }
         match self.state {
             State::PrepareCommit | State::PrepareAbort => return Ok(Verdict::Wait),
-            State::Ongoing => return Ok(Verdict::First(self.shut_out(now))),
+            State::Ongoing if ask.known.is_none() => return Ok(Verdict::First(self.shut_out(now))),
+            State::Ongoing => return Ok(Verdict::First(self.aborted_by_coordinator(now))),
             State::Empty | State::CompleteCommit | State::CompleteAbort => {}
         }
         let empty = Self {
+            is_renewed: false,
             timeout_ms: ask.timeout_ms,
             state: State::Empty,
             places: BTreeSet::new(),
@@ -139,7 +141,10 @@ impl Transaction {
             ..self.clone()
         };
         let known = ask.known.map(|known| known.epoch);
-        if own.epoch >= EPOCH_MAX && known.is_none_or(|known| known == own.epoch) {
+        // An abort by the coordinator may have used the epoch that no producer is given.
+        let is_latest =
+            |known| known == own.epoch || own.epoch > EPOCH_MAX && known == self.last_epoch;
+        if own.epoch >= EPOCH_MAX && known.is_none_or(is_latest) {
             return Ok(Verdict::Becomes(Self {
                 producer: Producer {
                     id: ask.fresh,
@@ -248,6 +253,14 @@ impl Transaction {
         match (self.state, commits) {
             (State::Ongoing, _) => Ok(Verdict::Becomes(self.renewed(commits, fresh, now))),
             (State::PrepareCommit | State::PrepareAbort, _) => Ok(Verdict::Wait),
+            // The coordinator aborted the transaction of the last epoch, and had no new id to give.
+            (State::CompleteAbort, false) if is_repeated && own.epoch > EPOCH_MAX => {
+                let last = Self {
+                    producer,
+                    ..self.clone()
+                };
+                Ok(Verdict::Becomes(last.renewed(false, fresh, now)))
+            }
             (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_repeated => {
                 Ok(Verdict::Known)
             }
@@ -282,10 +295,19 @@ impl Transaction {
         }
     }
 
-    /// What no record says, but follows from it.
+    /// Aborts the transaction although no other producer has taken the id, as after a timeout. The
+    /// epoch is bumped as if the producer had aborted, so it can continue with an abort (KIP-890)
+    /// or with InitProducerId (KIP-360) under its old epoch. It cannot write or commit with that.
+    pub fn aborted_by_coordinator(&self, now: WallMs) -> Self {
+        self.renewed(false, -1, now)
+    }
+
+    /// Derives `last_epoch` from the other fields of a record that has been read.
     pub fn recall_last_epoch(&mut self) {
         let has_ended = !matches!(self.state, State::Empty | State::Ongoing);
         self.last_epoch = match self.producer.epoch {
+            // The record of InitProducerId states it.
+            _ if self.state == State::Empty => self.last_epoch,
             _ if !(self.is_renewed && has_ended) => -1,
             0 => EPOCH_MAX,
             epoch => epoch - 1,
@@ -331,13 +353,14 @@ impl Transaction {
                 false => State::PrepareAbort,
             },
             updated: now,
+            is_renewed: false,
             ..self.clone()
         }
     }
 
-    /// It is aborted, and its producer may do nothing more: markers carry a later epoch. It is not
-    /// the next one, which the producer would take for the answer to an end of its own.
-    pub fn shut_out(&self, now: WallMs) -> Self {
+    /// Aborts the transaction for a new producer, and fences the old one. The markers skip an
+    /// epoch: the old producer would take the next one for the result of its own abort.
+    fn shut_out(&self, now: WallMs) -> Self {
         let Producer { id, epoch } = self.producer;
         Self {
             producer: Producer {
@@ -345,7 +368,6 @@ impl Transaction {
                 epoch: epoch.saturating_add(2),
             },
             last_epoch: -1,
-            is_renewed: false,
             ..self.decided(false, now)
         }
     }

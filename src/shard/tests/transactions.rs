@@ -249,6 +249,32 @@ fn a_transaction_whose_client_is_gone_is_aborted_after_its_time() {
 }
 
 #[test]
+fn a_producer_whose_transaction_timed_out_gets_the_next_epoch_and_commits_again() {
+    let mut broker = start(1);
+    let mut producer = Producer::begin(&mut broker);
+    producer.add(&mut broker, &[0]);
+    producer.send(&mut broker, 0, b"slow");
+    broker.pass(Span::seconds(11));
+    producer.next += 1;
+    let stale = ErrorCode::InvalidProducerEpoch.code();
+    assert_eq!(producer.send(&mut broker, 0, b"late"), stale);
+
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id()))
+        .with_transaction_timeout_ms(10_000)
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch);
+    let begun = broker.ask(producer.socket, &request, 4);
+    assert_eq!(begun.error_code, 0);
+    (producer.epoch, producer.next) = (begun.producer_epoch, 0);
+    producer.transact(&mut broker, b"next", true);
+    broker.pass(Span::millis(50));
+
+    let (values, _) = committed_values(&committed(&mut broker, 0, 0));
+    assert_eq!(values, [b"next"]);
+}
+
+#[test]
 fn a_batch_that_comes_after_the_end_opens_no_transaction_that_nobody_would_end() {
     let mut broker = start(2);
     let mut producer = Producer::begin(&mut broker);

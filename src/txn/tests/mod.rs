@@ -1,6 +1,7 @@
 //! The coordinator alone: what it writes, marks and answers, and in which order.
 
 mod renewals;
+mod timeouts;
 
 use super::ask::BeginAsk;
 use super::transaction::State;
@@ -346,7 +347,7 @@ fn a_new_producer_aborts_the_transaction_of_the_last_and_shuts_it_out() {
 }
 
 #[test]
-fn a_transaction_over_its_time_is_aborted_and_its_producer_shut_out() {
+fn a_transaction_over_its_time_is_aborted_also_after_a_restart() {
     let mut world = World::start();
     let producer = world.begin(None).expect("it is new");
     world.add(producer, &[0]);
@@ -358,10 +359,9 @@ fn a_transaction_over_its_time_is_aborted_and_its_producer_shut_out() {
     world.pass(Span::seconds(2));
     world.flush();
 
-    assert_eq!(world.told(), [(0, 2, false)]);
+    assert_eq!(world.told(), [(0, 1, false)]);
     world.mark();
-    assert_eq!(world.end(producer, true), Err(TxnError::Fenced));
-    assert_eq!(world.renew(producer, false), Err(TxnError::Fenced));
+    assert_eq!(world.state(), State::CompleteAbort);
 }
 
 #[test]

@@ -99,13 +99,19 @@ impl Transactor {
     fn on_error(&mut self, sim: &mut Sim, api: &str, code: i16) -> bool {
         let may_be_late = sim.now().since(self.began) >= Span::millis(TIMEOUT_MS as u64);
         let has_failed = TIMED_OUT.contains(&code) || code == OUT_OF_ORDER_SEQUENCE_NUMBER;
+        // In protocol 2 an abort succeeds after a timeout too, and gives the next epoch.
+        let abort = State::End { commits: false };
+        let may_fail = may_be_late && !(self.is_protocol_2 && self.state == abort);
         // 55: another partition of the request had an error.
-        if !(has_failed && may_be_late || code == CONCURRENT_TRANSACTIONS || code == 55) {
+        if !(has_failed && may_fail || code == CONCURRENT_TRANSACTIONS || code == 55) {
             sim.expect_retriable(api, code, &self.transactional_id);
         }
         if has_failed {
             sim.event("transaction: failed", format_args!("{api}: {code}"));
-            self.state = State::Init;
+            self.state = match self.is_protocol_2 && may_fail {
+                true => abort,
+                false => State::Init,
+            };
         }
         has_failed
     }
