@@ -14,6 +14,7 @@ use super::error::GroupError;
 use super::group::Group;
 use super::records::{Change, Committed};
 use super::state::State;
+use super::topics::Topics;
 use crate::base::{WallMs, is_planted};
 
 /// What one offset takes in memory besides its metadata; a topic takes as much again.
@@ -137,6 +138,9 @@ impl Offsets {
     pub fn ended(&mut self, place: &Place, value: Option<Option<Committed>>, usage: &mut Usage) {
         self.last_record += 1;
         let record = self.last_record;
+        if matches!(value, Some(None)) {
+            self.drop_held(place, usage);
+        }
         self.becomes(place, value.map(|value| (record, value)), usage);
     }
 
@@ -208,6 +212,21 @@ impl Offsets {
         }
     }
 
+    /// Drops the pending transactional offsets of a partition after its tombstone. They can never
+    /// count, so OffsetFetch must not wait for their transactions.
+    fn drop_held(&mut self, place: &Place, usage: &mut Usage) {
+        let topic = self.topics.get_mut(&place.0);
+        let entry = topic.and_then(|topic| topic.get_mut(&place.1));
+        let Some(entry) = entry.filter(|entry| entry.held > 0) else {
+            return;
+        };
+        entry.held = 0;
+        self.held.retain(|_, pending| {
+            usage.sub(pending.remove(place).map_or(0, |own| own.bytes()));
+            !pending.is_empty()
+        });
+    }
+
     fn is_held(&self, place: &Place) -> bool {
         let topic = self.topics.get(&place.0);
         let entry = topic.and_then(|topic| topic.get(&place.1));
@@ -229,7 +248,7 @@ fn length(value: &Option<Committed>) -> usize {
 impl Group {
     /// Answers when the offsets are durable.
     pub fn commit(&mut self, caller: Caller, ask: CommitAsk, cx: &mut Context<'_>) {
-        if let Err(error) = self.check_commit(&ask) {
+        if let Err(error) = self.check_commit(&ask, cx.topics) {
             let refused = vec![Err(error); ask.offsets.len()];
             return cx.answer(caller, Answer::Committed(refused));
         }
@@ -272,7 +291,7 @@ impl Group {
     /// Whether the commit is allowed. A generation of -1 without a member comes from consumers that
     /// manage their partitions themselves, and from administrators: allowed while the group has no
     /// members.
-    fn check_commit(&self, ask: &CommitAsk) -> Result<(), GroupError> {
+    fn check_commit(&self, ask: &CommitAsk, topics: &Topics) -> Result<(), GroupError> {
         let member = &ask.member;
         if self.state == State::Dead {
             return Err(GroupError::NotAvailable);
@@ -281,7 +300,7 @@ impl Group {
             return Ok(());
         }
         if let Some(own) = &self.consumer {
-            return own.check_commit(ask);
+            return own.check_commit(ask, topics);
         }
         if let Some(own) = &self.streams {
             return own.check_commit(ask);

@@ -131,10 +131,7 @@ impl ConsumerGroup {
         self.note_removal(group, old);
         self.note(group, Part::Member(id.clone(), Some(member.profile)));
         self.note(group, Part::Target(id.clone(), Some(member.target)));
-        self.note(
-            group,
-            Part::Current(id.clone(), Some(member.current.back())),
-        );
+        self.note_current(group, id, member.current.back());
     }
 
     fn depart(&mut self, ask: &BeatAsk, cx: &mut Context<'_>) -> Result<Beaten, GroupError> {
@@ -142,7 +139,7 @@ impl ConsumerGroup {
         if ask.epoch == AWAY {
             // It keeps its partitions for a session's time.
             let away = member.current.clone().away();
-            self.note(&ask.group, Part::Current(ask.member.clone(), Some(away)));
+            self.note_current(&ask.group, &ask.member, away);
             self.release_of_duty(&ask.group, &ask.member, cx);
         } else {
             self.dismiss(&ask.group, std::slice::from_ref(&ask.member), Why::Left, cx);

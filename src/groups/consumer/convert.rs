@@ -50,7 +50,7 @@ impl ConsumerGroup {
                 assigned,
                 revoking: Partitions::new(),
             };
-            own.note(note, Part::Current(id.clone(), Some(current)));
+            own.note_current(note, id, current);
         }
         if !own.members.is_empty() {
             let epoch = GroupEpoch { epoch, topics: 0 };

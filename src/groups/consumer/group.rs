@@ -6,6 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::assign::Assignor;
+use super::assignment_epochs::AssignmentEpochs;
 use super::member::{Current, Member, Profile};
 use super::part::{GroupEpoch, Part};
 use crate::groups::ask::{GroupId, MemberId};
@@ -85,12 +86,12 @@ impl ConsumerGroup {
         }
     }
 
-    fn put_current(&mut self, id: &MemberId, current: Option<Current>) {
+    fn put_current(&mut self, id: &MemberId, current: Option<(Current, AssignmentEpochs)>) {
         let before = self.members.get(id).map(|member| member.current.clone());
         if let Some(before) = before {
             self.release(id, &before);
         }
-        if let Some(current) = &current {
+        if let Some((current, _)) = &current {
             for (topic, numbers) in current.assigned.iter().chain(&current.revoking) {
                 for number in numbers {
                     self.owners.insert((*topic, *number), id.clone());
@@ -98,7 +99,7 @@ impl ConsumerGroup {
             }
         }
         self.members.change(id, current.is_some(), |member| {
-            member.current = current.unwrap_or_default();
+            (member.current, member.assignment_epochs) = current.unwrap_or_default();
         });
     }
 
@@ -127,6 +128,14 @@ impl ConsumerGroup {
         self.ledger.note(Change::Part { group, part });
     }
 
+    /// Changes a member's current assignment and its assignment epochs, and has both written.
+    pub fn note_current(&mut self, group: &GroupId, id: &MemberId, next: Current) {
+        if let Some(member) = self.members.get(id) {
+            let epochs = member.assignment_epochs_with(&next);
+            self.note(group, Part::Current(id.clone(), Some((next, epochs))));
+        }
+    }
+
     /// Has something else written with it.
     pub fn note_also(&mut self, change: Change) {
         self.ledger.note(change);
@@ -152,10 +161,11 @@ impl ConsumerGroup {
         let patterns =
             patterns.map(|(text, topics)| Part::Pattern(text.clone(), Some(topics.clone())));
         let members = self.members.iter().flat_map(|(id, member)| {
+            let current = (member.current.clone(), member.assignment_epochs.clone());
             [
                 Part::Member(id.clone(), Some(member.profile.clone())),
                 Part::Target(id.clone(), Some(member.target.clone())),
-                Part::Current(id.clone(), Some(member.current.clone())),
+                Part::Current(id.clone(), Some(current)),
             ]
         });
         let epochs = [
@@ -249,8 +259,11 @@ impl ConsumerGroup {
                 share.retain(|_, numbers| !numbers.is_empty());
             }
             match current == member.current {
-                true => self.put_current(&id, Some(current)),
-                false => self.note(group, Part::Current(id, Some(current))),
+                true => {
+                    let epochs = member.assignment_epochs.clone();
+                    self.put_current(&id, Some((current, epochs)));
+                }
+                false => self.note_current(group, &id, current),
             }
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::assignment_epochs::AssignmentEpochs;
 use crate::groups::newer;
 use crate::groups::roster::Enrolled;
 use crate::groups::timing::Timing;
@@ -66,6 +67,8 @@ pub type Current = newer::Current<Partitions>;
 pub struct Member {
     pub profile: Arc<Profile>,
     pub current: Current,
+    /// Of exactly the partitions in `current`.
+    pub assignment_epochs: AssignmentEpochs,
     pub target: Partitions,
     pub timing: Timing,
 }

@@ -19,6 +19,7 @@ pub mod group;
 pub mod member;
 pub mod part;
 
+mod assignment_epochs;
 mod beat;
 mod classic;
 mod convert;

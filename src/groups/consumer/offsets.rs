@@ -2,11 +2,12 @@
 
 use super::group::ConsumerGroup;
 use super::member::Member;
-use crate::groups::ask::{CommitAsk, MemberId};
+use crate::groups::ask::{CommitAsk, MemberId, NewOffset};
 use crate::groups::error::GroupError;
+use crate::groups::topics::Topics;
 
 impl ConsumerGroup {
-    pub fn check_commit(&self, ask: &CommitAsk) -> Result<(), GroupError> {
+    pub fn check_commit(&self, ask: &CommitAsk, topics: &Topics) -> Result<(), GroupError> {
         if ask.is_open_to_all(self.members.is_empty()) {
             return Ok(());
         }
@@ -15,7 +16,16 @@ impl ConsumerGroup {
         if ask.held_by.is_none() && !member.is_classic() && !ask.knows_epochs {
             return Err(GroupError::TooOldForConsumers);
         }
-        check_epoch(member, ask.member.generation)
+        let epoch = ask.member.generation;
+        let has_owned = |offset: &NewOffset| {
+            let (topic, partition) = &offset.place;
+            let topic = topics.find(topic);
+            topic.is_some_and(|topic| member.has_owned_since(topic.id, *partition, epoch))
+        };
+        if epoch < member.current.epoch && ask.offsets.iter().all(has_owned) {
+            return Ok(());
+        }
+        check_epoch(member, epoch)
     }
 
     /// `member` is None if the request names no member, as those of admin tools do: they may read.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::assignment_epochs::AssignmentEpochs;
 use super::member::{Current, Profile};
 use crate::groups::ask::MemberId;
 use crate::groups::topics::Partitions;
@@ -15,7 +16,7 @@ pub enum Part {
     /// The group's epoch for which partitions were given out.
     TargetEpoch(Option<i32>),
     Target(MemberId, Option<Partitions>),
-    Current(MemberId, Option<Current>),
+    Current(MemberId, Option<(Current, AssignmentEpochs)>),
     /// A regular expression, and the topics that it stands for.
     Pattern(Arc<str>, Option<BTreeSet<Arc<str>>>),
 }
@@ -40,8 +41,11 @@ impl Part {
             Self::Member(id, own) => id.len() + own.as_ref().map_or(0, |own| own.size()),
             Self::Target(id, own) => id.len() + own.as_ref().map_or(0, share),
             Self::Current(id, own) => {
-                let shares = own.iter().flat_map(|own| [&own.assigned, &own.revoking]);
-                id.len() + shares.map(share).sum::<usize>()
+                let shares = own
+                    .iter()
+                    .flat_map(|(own, _)| [&own.assigned, &own.revoking]);
+                // The assignment epochs take as much as the partitions.
+                id.len() + 2 * shares.map(share).sum::<usize>()
             }
             Self::Pattern(text, own) => text.len() + own.as_ref().map_or(0, names),
         }

@@ -6,11 +6,13 @@
 //! `ConsumerGroupCurrentMemberAssignmentValue`, `ConsumerGroupRegularExpressionValue`.
 
 use std::collections::BTreeSet;
+use std::iter::repeat;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use uuid::Uuid;
 
+use super::assignment_epochs::{AssignmentEpochs, default_epoch};
 use super::member::{Classic, Current, Profile};
 use super::part::{GroupEpoch, Part};
 use crate::base::varint;
@@ -33,7 +35,8 @@ const PATTERN: i16 = 16;
 
 /// The only version of the values.
 const VERSION: i16 = 0;
-/// The tagged field of the checksum of topics, and that of what classic members have.
+/// The tagged field of the checksum of topics, of what classic members have, and of assignment
+/// epochs (Kafka 4.3).
 const TAG: u32 = 0;
 
 impl Part {
@@ -63,7 +66,7 @@ impl Part {
                 put_no_tags(&mut out);
             }
             Self::Target(_, value) => {
-                put_partitions(&mut out, value.as_ref()?);
+                put_partitions(&mut out, value.as_ref()?, |out, _, _| put_no_tags(out));
                 put_no_tags(&mut out);
             }
             Self::Current(_, value) => put_current(&mut out, value.as_ref()?),
@@ -95,7 +98,7 @@ impl Part {
                 key.text()??.into(),
                 read(value, read_profile)?.map(Arc::new),
             ),
-            TARGET => Self::Target(key.text()??.into(), read_plain(value, read_partitions)?),
+            TARGET => Self::Target(key.text()??.into(), read_plain(value, read_target)?),
             CURRENT => Self::Current(key.text()??.into(), read_plain(value, read_current)?),
             PATTERN => Self::Pattern(key.text()??.into(), read_plain(value, read_pattern)?),
             _ => return None,
@@ -184,7 +187,7 @@ fn read_classic(bytes: &[u8]) -> Option<Option<Classic>> {
     }))
 }
 
-fn put_current(out: &mut Vec<u8>, own: &Current) {
+fn put_current(out: &mut Vec<u8>, (own, epochs): &(Current, AssignmentEpochs)) {
     out.put_i32(own.epoch);
     out.put_i32(own.previous_epoch);
     out.put_i8(match own.progress {
@@ -192,14 +195,39 @@ fn put_current(out: &mut Vec<u8>, own: &Current) {
         Progress::Unrevoked => 1,
         Progress::Unreleased => 2,
     });
-    put_partitions(out, &own.assigned);
-    put_partitions(out, &own.revoking);
+    let default = default_epoch(own.epoch);
+    let put_epochs = |out: &mut Vec<u8>, topic: Uuid, numbers: &BTreeSet<i32>| {
+        let epoch_of = |number: &i32| epochs.get(&(topic, *number)).copied().unwrap_or(default);
+        if numbers.iter().all(|number| epoch_of(number) == default) {
+            return put_no_tags(out);
+        }
+        let mut list = Vec::new();
+        put_count(&mut list, numbers.len());
+        for number in numbers {
+            list.put_i32(epoch_of(number));
+        }
+        varint::put(out, 1);
+        put_tag(out, TAG, &list);
+    };
+    put_partitions(out, &own.assigned, put_epochs);
+    put_partitions(out, &own.revoking, put_epochs);
     put_no_tags(out);
 }
 
-fn read_current(at: &mut Reader<'_>) -> Option<Current> {
-    Some(Current {
-        epoch: at.i32()?,
+fn read_current(at: &mut Reader<'_>) -> Option<(Current, AssignmentEpochs)> {
+    let epoch = at.i32()?;
+    let mut epochs = AssignmentEpochs::new();
+    let mut read_epochs = |at: &mut Reader<'_>, topic: Uuid, numbers: &[i32]| {
+        let stated: Vec<i32> = match at.tag(TAG)? {
+            Some(bytes) => read_list(&mut nested(bytes), Reader::i32)?,
+            None => Vec::new(),
+        };
+        let all = stated.into_iter().chain(repeat(default_epoch(epoch)));
+        epochs.extend(numbers.iter().map(|number| (topic, *number)).zip(all));
+        Some(())
+    };
+    let current = Current {
+        epoch,
         previous_epoch: at.i32()?,
         progress: match at.i8()? {
             0 => Progress::Stable,
@@ -207,12 +235,18 @@ fn read_current(at: &mut Reader<'_>) -> Option<Current> {
             2 => Progress::Unreleased,
             _ => return None,
         },
-        assigned: read_partitions(at)?,
-        revoking: read_partitions(at)?,
-    })
+        assigned: read_partitions(at, &mut read_epochs)?,
+        revoking: read_partitions(at, &mut read_epochs)?,
+    };
+    Some((current, epochs))
 }
 
-fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
+/// `put_tags` writes the tagged fields of each topic.
+fn put_partitions(
+    out: &mut Vec<u8>,
+    partitions: &Partitions,
+    put_tags: impl Fn(&mut Vec<u8>, Uuid, &BTreeSet<i32>),
+) {
     put_count(out, partitions.len());
     for (topic, numbers) in partitions {
         out.put_slice(topic.as_bytes());
@@ -220,21 +254,26 @@ fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
         for number in numbers {
             out.put_i32(*number);
         }
-        put_no_tags(out);
+        put_tags(out, *topic, numbers);
     }
 }
 
-fn read_partitions(at: &mut Reader<'_>) -> Option<Partitions> {
+fn read_target(at: &mut Reader<'_>) -> Option<Partitions> {
+    read_partitions(at, |at, _, _| at.skip_tags())
+}
+
+/// `read_tags` reads the tagged fields of each topic.
+fn read_partitions(
+    at: &mut Reader<'_>,
+    mut read_tags: impl FnMut(&mut Reader<'_>, Uuid, &[i32]) -> Option<()>,
+) -> Option<Partitions> {
     let mut partitions = Partitions::new();
     for _ in 0..at.count()? {
         let topic = Uuid::from_bytes(at.fixed()?);
-        let mut numbers = BTreeSet::new();
-        for _ in 0..at.count()? {
-            numbers.insert(at.i32()?);
-        }
-        at.skip_tags()?;
+        let numbers: Vec<i32> = read_list(at, Reader::i32)?;
+        read_tags(at, topic, &numbers)?;
         if !numbers.is_empty() {
-            partitions.insert(topic, numbers);
+            partitions.insert(topic, numbers.into_iter().collect());
         }
     }
     Some(partitions)

@@ -51,9 +51,18 @@ fn parts_of_a_group_are_written_as_kafka_writes_them() {
         assigned: share(&[0]),
         revoking: Partitions::new(),
     };
+    let assigned_at = |epoch| {
+        let epochs = [((topic(), 0), epoch)].into();
+        Part::Current("m".into(), Some((current.clone(), epochs)))
+    };
     check(
-        Part::Current("m".into(), Some(current)),
+        assigned_at(7),
         "000000000007000000060202111111111111111122222222222222220200000000000100",
+    );
+    // With the tagged field `AssignmentEpochs` of Kafka 4.3.
+    check(
+        assigned_at(3),
+        "00000000000700000006020211111111111111112222222222222222020000000001000502000000030100",
     );
     check(
         Part::Pattern("a.*".into(), Some(names(&["ab"]))),

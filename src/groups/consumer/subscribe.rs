@@ -189,7 +189,7 @@ impl ConsumerGroup {
             owner.is_none_or(|owner| owner == id)
         });
         if next != member.current {
-            self.note(group, Part::Current(id.clone(), Some(next)));
+            self.note_current(group, id, next);
             self.watch_revocation(group, id, cx);
         }
         self.tell_story(group, cx);

@@ -250,6 +250,74 @@ fn offsets_are_for_members_of_the_current_epoch() {
     assert_eq!(world.described(), Err(GroupError::OtherKind));
 }
 
+/// Commits offsets of these partitions, plainly and in a transaction. Both have the same result.
+fn commit_of(
+    world: &mut World,
+    member: &str,
+    epoch: i32,
+    partitions: &[i32],
+) -> Result<(), GroupError> {
+    let Ask::Commit(mut ask) = commit(member, epoch, "t", 5) else {
+        unreachable!()
+    };
+    let of_partition = |partition: &i32| NewOffset {
+        place: ("t".into(), *partition),
+        ..ask.offsets[0].clone()
+    };
+    ask.offsets = partitions.iter().map(of_partition).collect();
+    let plain = world.ask(Ask::Commit(ask.clone()));
+    ask.held_by = Some(Holder {
+        producer: 9,
+        epoch: 0,
+        id: "tx".into(),
+        joins: false,
+    });
+    assert_eq!(world.ask(Ask::Commit(ask)), plain);
+    match plain {
+        Answer::Committed(results) => results.into_iter().collect(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
+    let stale = Err(GroupError::StaleMemberEpoch);
+    let mut world = World::new();
+    topic(&mut world, 2);
+    world.told("a", 0, &[]);
+    world.told("b", 0, &[]);
+    world.told("a", 1, &[0, 1]);
+    assert_eq!(world.told("a", 1, &[0]), (2, vec![0]));
+
+    assert_eq!(commit_of(&mut world, "a", 1, &[0]), Ok(()));
+    assert_eq!(commit_of(&mut world, "a", 1, &[0, 1]), stale, "revoked");
+    assert_eq!(commit_of(&mut world, "a", 3, &[0]), stale, "a future epoch");
+
+    world.beat(beat("b", -1, &[])).expect("it leaves");
+    assert_eq!(world.told("a", 2, &[0]), (3, vec![0, 1]));
+    world.compact();
+    let mut world = world.restart();
+    assert_eq!(commit_of(&mut world, "a", 1, &[0]), Ok(()));
+    assert_eq!(commit_of(&mut world, "a", 2, &[1]), stale, "assigned again");
+}
+
+#[test]
+fn an_older_epoch_commits_a_partition_that_is_pending_revocation() {
+    let mut world = World::new();
+    topic(&mut world, 2);
+    world.told("a", 0, &[]);
+    topic(&mut world, 3);
+    assert_eq!(world.told("a", 1, &[0, 1]), (2, vec![0, 1, 2]));
+    world.told("b", 0, &[]);
+    world.told("c", 0, &[]);
+
+    assert_eq!(world.told("a", 2, &[0, 1, 2]), (2, vec![0]));
+
+    assert_eq!(commit_of(&mut world, "a", 1, &[0, 1]), Ok(()));
+    let stale = Err(GroupError::StaleMemberEpoch);
+    assert_eq!(commit_of(&mut world, "a", 1, &[2]), stale);
+}
+
 /// What a classic member is given in a consumer group.
 fn synced(world: &mut World, member: &str, generation: i32) -> Vec<i32> {
     match world.ask(sync(member, generation, Vec::new())) {

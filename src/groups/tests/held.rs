@@ -79,6 +79,39 @@ fn an_offset_that_was_deleted_does_not_come_back_with_an_earlier_transaction() {
 }
 
 #[test]
+fn deleting_the_group_the_offset_or_the_topic_drops_a_pending_offset_at_once() {
+    let deletions: [fn(&mut World); 3] = [
+        |world| drop(world.ask(Ask::Delete { group: "g".into() })),
+        |world| {
+            let (group, places) = ("g".into(), vec![("t".into(), 0)]);
+            world.ask(Ask::DeleteOffsets { group, places });
+        },
+        |world| world.act(|groups, now, out| groups.topic_deleted("t", now, out)),
+    ];
+    for delete in deletions {
+        let mut world = World::new();
+        world.ask(hold(42));
+
+        delete(&mut world);
+        world.flush();
+
+        assert_eq!(seen(&mut world), (-1, false));
+        assert_eq!(world.groups.memory_bytes(), 0);
+        let mut loaded = World::new();
+        for record in &world.log {
+            let (value, now) = (record.value.clone(), loaded.now);
+            let holder = value.is_some().then_some(PRODUCER);
+            (loaded.groups).replay(PARTITION, &record.key, value, holder, now);
+        }
+        assert_eq!(seen(&mut loaded), (-1, false));
+        world.ask(hold(43));
+        assert_eq!(seen(&mut world), (-1, true), "a later one is pending");
+        world.groups.decide(PARTITION, PRODUCER, true);
+        assert_eq!(seen(&mut world), (43, false));
+    }
+}
+
+#[test]
 fn an_offset_does_not_expire_while_a_newer_one_awaits_its_decision() {
     let mut world = World::new();
     assert_eq!(world.commit("", -1, 5), Ok(()));
