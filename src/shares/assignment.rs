@@ -11,6 +11,9 @@ pub struct Reading {
     pub partitions: u32,
     pub place: usize,
     pub readers: usize,
+    /// The topic's index among all topics that the group subscribes to. It must be the same for
+    /// all readers, or some partitions are assigned twice and others not at all.
+    pub rotation: usize,
 }
 
 /// What a member reads. Every partition has a reader, every member has a partition of each of its
@@ -18,13 +21,13 @@ pub struct Reading {
 /// each of them had one.
 pub fn assignment(topics: impl IntoIterator<Item = Reading>) -> Assignment {
     let mut all = Assignment::new();
-    for (turn, reading) in topics.into_iter().enumerate() {
+    for reading in topics {
         let partitions = reading.partitions as usize;
         if partitions == 0 || reading.readers == 0 {
             continue;
         }
         // Topics begin with another member each, or the first would get the most of all.
-        let first = (reading.place + turn) % reading.readers;
+        let first = (reading.place + reading.rotation) % reading.readers;
         let deals = partitions.max(reading.readers);
         let own = (first..deals).step_by(reading.readers);
         let mut own: Vec<i32> = own.map(|deal| (deal % partitions) as i32).collect();
@@ -51,6 +54,7 @@ mod tests {
                         partitions: partitions as u32,
                         place,
                         readers,
+                        rotation: partitions,
                     };
                     let own = assignment([reading]).remove(0).1;
                     own.iter().for_each(|one| read[*one as usize] += 1);

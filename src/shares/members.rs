@@ -1,6 +1,7 @@
 //! The members of a share group: heartbeats, epochs, sessions. They live in memory: a member that
 //! is forgotten by a restart joins again, and loses nothing by it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -47,6 +48,12 @@ impl Members {
     /// About the memory that they take.
     pub fn bytes(&self) -> usize {
         self.all.iter().map(|member| member.bytes).sum()
+    }
+
+    /// The names of the topics that a member subscribes to; none if it is not a member.
+    pub fn subscription(&self, id: &MemberId) -> &[Arc<str>] {
+        let member = self.all.iter().find(|member| member.id == *id);
+        member.map_or(&[], |member| &member.topics)
     }
 
     pub fn beat(
@@ -102,7 +109,10 @@ impl Members {
     /// Looks what this member is to read now. True: that is something else than before.
     fn assign(&mut self, place: usize, topics: Topics<'_>) -> bool {
         let own = &self.all[place];
-        let readings = own.topics.iter().filter_map(|topic| {
+        let subscribed = self.all.iter().flat_map(|member| &member.topics);
+        let subscribed: BTreeSet<&Arc<str>> = subscribed.collect();
+        let readings = (0..).zip(subscribed).filter_map(|(rotation, topic)| {
+            own.topics.binary_search(topic).ok()?;
             let (id, partitions) = topics(topic)?;
             let reads = |member: &&Member| member.topics.binary_search(topic).is_ok();
             Some(Reading {
@@ -110,6 +120,7 @@ impl Members {
                 partitions,
                 place: self.all[..place].iter().filter(reads).count(),
                 readers: self.all.iter().filter(reads).count(),
+                rotation,
             })
         });
         let new = assignment(readings);

@@ -2,6 +2,7 @@
 
 mod any_order;
 mod groups;
+mod subscriptions;
 
 use super::partition::{NotHeld, SavedRun};
 use super::*;
