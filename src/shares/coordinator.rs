@@ -1,6 +1,7 @@
 //! All share groups whose partition of `__share_group_state` is on this shard.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
@@ -10,13 +11,19 @@ use super::ask::{
 };
 use super::config::ShareConfig;
 use super::members::{Members, Topics};
-use super::partition::Saved;
+use super::partition::{MemberId, Saved};
 use super::records::{Kept, Record, decode, decode_key};
-use crate::base::limits::SHARERS_BYTES;
+use crate::base::limits::{GROUP_BATCH_BYTES, SHARERS_BYTES};
 use crate::base::{ByName, Now, Ticks};
 
 /// About the memory that a group takes without members.
 const GROUP_BYTES: usize = 256;
+
+/// An upper bound of the size of a record without runs, not counting the group's id.
+const INITIAL_RECORD_BYTES: usize = 128;
+
+/// The start offset of a share partition whose leader is to apply `share.auto.offset.reset`.
+const UNDECIDED: i64 = -1;
 
 /// Where the record stands that says no more than that a group is there.
 const ITSELF: Place = (uuid::Uuid::nil(), -1);
@@ -142,22 +149,36 @@ impl ShareGroups {
         now: Now,
         out: &mut Effects,
     ) {
-        let id = beat.group.clone();
+        let (id, member) = (beat.group.clone(), beat.member.clone());
         let was_kept = self.groups.get(&id).is_some_and(|group| group.is_kept);
         let answer = Answer::Beaten(self.beaten(beat, partition, topics, now.ticks));
-        if was_kept || self.groups.get(&id).is_none_or(|group| !group.is_kept) {
+        let Some(group) = self.groups.get_mut(&id) else {
             return out.answers.push((caller, answer));
-        }
-        // The group is new: it is to be there after a restart, whether it has read anything or not.
-        let kept = Kept {
-            since: now.wall,
-            ..Kept::default()
         };
-        let records = vec![Record::of(&id, ITSELF, Some((&kept, now.wall)))];
-        self.write(partition, records, (caller, answer), out);
+        let mut records = Vec::new();
+        if group.is_kept && !was_kept {
+            // A new group exists after a restart, whether it has read anything or not.
+            let kept = Kept {
+                since: now.wall,
+                ..Kept::default()
+            };
+            records.push(Record::of(&id, ITSELF, Some((&kept, now.wall))));
+        }
+        let initialized = group.initialize(&member, topics, now);
+        records.extend(group.records(&id, initialized, now));
+        // A topic may have more partitions than a batch can hold. The log keeps the order of the
+        // batches, so the response only waits for the last one.
+        let batch_records =
+            (GROUP_BATCH_BYTES.as_usize() / (INITIAL_RECORD_BYTES + id.len())).max(1);
+        let mut batches = records.chunks(batch_records);
+        let last = batches.next_back().unwrap_or_default();
+        for batch in batches {
+            self.start_write(partition, batch.to_vec(), out);
+        }
+        self.write(partition, last.to_vec(), (caller, answer), out);
     }
 
-    /// The answer waits for the records to be durable.
+    /// The answer waits for the records, if there are any, to be durable.
     fn write(
         &mut self,
         partition: u32,
@@ -165,14 +186,22 @@ impl ShareGroups {
         answer: (Caller, Answer),
         out: &mut Effects,
     ) {
+        if records.is_empty() {
+            return out.answers.push(answer);
+        }
+        let id = self.start_write(partition, records, out);
+        self.writes.insert(id, answer);
+    }
+
+    fn start_write(&mut self, partition: u32, records: Vec<Record>, out: &mut Effects) -> WriteId {
         self.last_write += 1;
         let id = WriteId(self.last_write);
-        self.writes.insert(id, answer);
         out.writes.push(Write {
             id,
             partition,
             records,
         });
+        id
     }
 
     fn beaten(
@@ -225,16 +254,8 @@ impl ShareGroups {
         };
         match changed {
             Ok((places, answer)) => {
-                let records = places.into_iter().map(|place| {
-                    let kept = group.places.get(&place).map(|kept| (kept, now.wall));
-                    Record::of(&id, place, kept)
-                });
-                let records: Vec<Record> = records.collect();
-                if records.is_empty() {
-                    out.answers.push((caller, answer));
-                } else {
-                    self.write(partition, records, (caller, answer), out);
-                }
+                let records = group.records(&id, places, now);
+                self.write(partition, records, (caller, answer), out);
             }
             Err(error) => out.answers.push((caller, refusal.failed(error))),
         }
@@ -263,12 +284,7 @@ impl ShareGroups {
         }
         self.groups.retain(|_, group| !group.is_vacant());
         for (partition, records) in gone.into_iter().filter(|(_, it)| !it.is_empty()) {
-            self.last_write += 1;
-            out.writes.push(Write {
-                id: WriteId(self.last_write),
-                partition,
-                records,
-            });
+            self.start_write(partition, records, out);
         }
     }
 
@@ -358,19 +374,58 @@ impl Group {
         }
     }
 
+    /// The records that persist the current state of these share partitions.
+    fn records(&self, id: &GroupId, places: Vec<Place>, now: Now) -> Vec<Record> {
+        let record = |place| {
+            let kept = self.places.get(&place).map(|kept| (kept, now.wall));
+            Record::of(id, place, kept)
+        };
+        places.into_iter().map(record).collect()
+    }
+
+    /// Creates the missing share partitions of the topics that a member subscribes to, and returns
+    /// them. All partitions of a topic are created at once, so that those which are added to it
+    /// later can be told from those that no member has fetched yet.
+    fn initialize(&mut self, member: &MemberId, topics: Topics<'_>, now: Now) -> Vec<Place> {
+        let mut created = Vec::new();
+        let names = self.members.subscription(member).iter();
+        for (topic, partitions) in names.filter_map(|name| topics(name)) {
+            let initial = self.initial_state(topic, now);
+            for place in (0..partitions as i32).map(|index| (topic, index)) {
+                if let Entry::Vacant(entry) = self.places.entry(place) {
+                    entry.insert(initial.clone());
+                    created.push(place);
+                }
+            }
+        }
+        created
+    }
+
+    /// The state of a new share partition of `topic`. `share.auto.offset.reset` only applies to a
+    /// topic that is new to the group. Any other partition starts at offset 0, or the records
+    /// produced to it before its first fetch would never be delivered (KAFKA-20742).
+    fn initial_state(&self, topic: uuid::Uuid, now: Now) -> Kept {
+        let mut known = self.places.range((topic, 0)..=(topic, i32::MAX));
+        Kept {
+            since: now.wall,
+            saved: Saved {
+                start: known.next().map_or(UNDECIDED, |_| 0),
+                runs: Vec::new(),
+            },
+            ..Kept::default()
+        }
+    }
+
     /// A leader begins: none before it may write any more, not after a restart of this coordinator
     /// either.
     fn read(&mut self, place: Place, leader_epoch: i32, now: Now) -> Changed {
         self.is_kept = true;
-        let kept = self.places.entry(place).or_insert_with(|| Kept {
+        // The state is missing if the previous coordinator failed before it was durable.
+        let initial = self.initial_state(place.0, now);
+        let kept = self.places.entry(place).or_insert(Kept {
             number: -1,
             leader_epoch: -1,
-            since: now.wall,
-            saved: Saved {
-                start: -1,
-                runs: Vec::new(),
-            },
-            ..Kept::default()
+            ..initial
         });
         if leader_epoch < kept.leader_epoch {
             return Err(ShareError::Fenced);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::wire::ErrorCode;
+use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::shares::{
     AcknowledgementBatch, FetchedPartition, NamedPartition, NamedTopic, ShareAcknowledgeRequest,
     ShareFetchRequest, ShareFetchResponse,
@@ -352,4 +353,30 @@ fn sessions_go_on_in_order_and_bad_requests_are_refused() {
     }
     let far = a.acknowledge(&mut broker, &[(0, 1 << 60, ACCEPT)]);
     assert_eq!(far, ErrorCode::InvalidRecordState.code());
+}
+
+#[test]
+fn records_of_an_added_partition_are_delivered_from_its_start() {
+    let mut broker = Broker::start(2);
+    broker.create_topic("t", 2);
+    let socket = broker.connect();
+    assert_eq!(broker.produce(socket, "t", 1, b"old").error_code, 0);
+    let mut a = Member::join(&mut broker, "a");
+    assert_eq!(a.values(&mut broker, &[]), []);
+
+    let growth = CreatePartitionsTopic::default()
+        .with_name(name("t"))
+        .with_count(3)
+        .with_assignments(None);
+    let growth = CreatePartitionsRequest::default().with_topics(vec![growth]);
+    assert_eq!(broker.ask(socket, &growth, 3).results[0].error_code, 0);
+    assert_eq!(broker.produce(socket, "t", 2, b"new").error_code, 0);
+    broker.world.crash(true);
+    broker.boot(2);
+
+    let mut b = Member::join(&mut broker, "b");
+    b.own.partition = 1;
+    assert_eq!(b.values(&mut broker, &[]), [], "it starts at the end");
+    b.own.partition = 2;
+    assert_eq!(b.values(&mut broker, &[]), [one("new", 1)]);
 }

@@ -1,8 +1,10 @@
 //! The coordinator: members, and what is kept of share partitions.
 
+use bytes::Bytes;
 use uuid::Uuid;
 
 use super::*;
+use crate::base::limits::GROUP_BATCH_BYTES;
 use crate::base::{Now, ShardId, Span, WallMs};
 use crate::shares::ask::{Beat, Beaten, GroupState};
 
@@ -11,6 +13,8 @@ const TOPIC: Uuid = Uuid::from_u128(7);
 struct Seat {
     groups: ShareGroups,
     now: Now,
+    /// The partition count of topic `t`.
+    partitions: u32,
     /// All records that were written.
     log: Vec<super::super::records::Record>,
 }
@@ -26,6 +30,7 @@ impl Seat {
                 ticks: Ticks(0),
                 wall: WallMs(1),
             },
+            partitions: 4,
             log: Vec::new(),
         }
     }
@@ -36,11 +41,15 @@ impl Seat {
             token: 1,
             part: 0,
         };
-        let topics = |name: &str| (name == "t").then_some((TOPIC, 4));
+        let partitions = self.partitions;
+        let topics = |name: &str| (name == "t").then_some((TOPIC, partitions));
         let mut out = Effects::default();
         self.groups.ask(caller, 3, ask, &topics, self.now, &mut out);
         for write in std::mem::take(&mut out.writes) {
             assert!(out.answers.is_empty(), "answered before it was durable");
+            let sizes = write.records.iter();
+            let sizes = sizes.map(|it| it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
+            assert!(sizes.sum::<usize>() <= GROUP_BATCH_BYTES.as_usize());
             self.log.extend(write.records);
             self.groups.written(write.id, Ok(()), &mut out);
         }
@@ -83,6 +92,18 @@ impl Seat {
             state_epoch,
             saved: saved(start),
         })
+    }
+
+    /// The start offset of each share partition of the group.
+    fn start_offsets(&mut self) -> Vec<i64> {
+        let answer = self.ask(Ask::Offsets {
+            group: "g".into(),
+            counts: false,
+        });
+        match answer {
+            Answer::Offsets(Ok(reached)) => reached.iter().map(|it| it.1).collect(),
+            other => panic!("{other:?}"),
+        }
     }
 
     /// Another coordinator, which reads what this one wrote.
@@ -251,4 +272,62 @@ fn a_group_without_members_may_begin_elsewhere_or_be_deleted() {
         panic!("not listed");
     };
     assert_eq!(listed[0].state, GroupState::Stable);
+}
+
+#[test]
+fn added_partitions_start_at_offset_0_and_those_of_a_new_topic_are_undecided() {
+    let mut seat = Seat::new();
+    seat.partitions = 2;
+    let joined = seat.beat("a", 0).expect("it joins");
+    assert_eq!(seat.start_offsets(), [-1, -1]);
+
+    seat.partitions = 3;
+    seat.beat("a", joined.epoch).expect("known");
+    assert_eq!(seat.start_offsets(), [-1, -1, 0]);
+
+    // The topic grows while the group has neither a member nor a coordinator.
+    let mut seat = seat.successor();
+    seat.partitions = 5;
+    seat.beat("b", 0).expect("it joins");
+    assert_eq!(seat.start_offsets(), [-1, -1, 0, 0, 0]);
+}
+
+#[test]
+fn an_added_partition_starts_at_offset_0_if_its_leader_asks_before_any_heartbeat() {
+    let mut seat = Seat::new();
+    seat.partitions = 1;
+    seat.beat("a", 0).expect("it joins");
+
+    let mut seat = seat.successor();
+
+    assert_eq!(seat.read(0), Ok((0, saved(0))));
+    assert_eq!(seat.successor().start_offsets(), [-1, 0]);
+}
+
+#[test]
+fn a_topic_is_new_to_a_group_again_after_its_offsets_were_deleted() {
+    let mut seat = Seat::new();
+    seat.beat("a", 0).expect("it joins");
+    seat.beat("a", -1).expect("it leaves");
+    seat.ask(Ask::Delete {
+        group: "g".into(),
+        topics: Some(vec![TOPIC]),
+    });
+
+    seat.partitions = 5;
+    seat.beat("a", 0).expect("it joins");
+
+    assert_eq!(seat.start_offsets(), [-1; 5]);
+}
+
+#[test]
+fn a_topic_with_many_partitions_is_initialized_in_several_batches_and_only_once() {
+    let mut seat = Seat::new();
+    seat.partitions = 5_000;
+
+    let joined = seat.beat("a", 0).expect("it joins");
+    seat.beat("a", joined.epoch).expect("known");
+
+    assert_eq!(seat.log.len(), 1 + 5_000);
+    assert_eq!(seat.successor().start_offsets(), vec![-1; 5_000]);
 }
