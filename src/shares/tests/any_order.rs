@@ -21,7 +21,13 @@ struct Truth {
 impl Truth {
     /// A record may be lent only if nobody has it and nobody is done with it.
     fn lent(&mut self, member: &'static str, until: Ticks, now: Ticks, acquired: &[Acquired]) {
-        for offset in acquired.iter().flat_map(|one| one.first..=one.last) {
+        let offsets = || acquired.iter().flat_map(|one| one.first..=one.last);
+        let is_last_attempt = |one: &Acquired| one.deliveries >= config().deliveries_max;
+        assert!(
+            offsets().count() == 1 || !acquired.iter().any(is_last_attempt),
+            "a last attempt is not alone: {acquired:?}"
+        );
+        for offset in offsets() {
             let owner = self.held.insert(offset, (member, until));
             assert!(
                 owner.is_none_or(|(_, until)| until <= now),

@@ -3,6 +3,7 @@
 mod any_order;
 mod groups;
 mod subscriptions;
+mod throttling;
 
 use super::partition::{NotHeld, SavedRun};
 use super::*;

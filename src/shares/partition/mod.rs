@@ -1,6 +1,9 @@
 //! What a group has done with the records of one partition: which are lent to whom, and which are
 //! done with.
 
+mod acquire;
+mod throttle;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,6 +25,9 @@ pub struct SharePartition {
     end: i64,
     /// By first offset.
     runs: BTreeMap<i64, Run>,
+    /// The last offset of each in-flight batch, by first offset. As in Kafka, an in-flight batch is
+    /// a range of records that were first acquired together. Every available run lies in them.
+    in_flight_batches: BTreeMap<i64, i64>,
     deliveries_max: i16,
     in_flight_max: i64,
     has_dead_letters: bool,
@@ -174,6 +180,7 @@ impl SharePartition {
             start: saved.start,
             end: saved.start,
             runs: BTreeMap::new(),
+            in_flight_batches: BTreeMap::new(),
             deliveries_max: config.deliveries_max,
             in_flight_max: config.in_flight_max,
             has_dead_letters: config.has_dead_letters,
@@ -199,6 +206,9 @@ impl SharePartition {
                 run.deliveries = deliveries;
             }
         }
+        // The original in-flight batches are not persisted. The runs take their place, as in Kafka.
+        let runs = own.runs.iter();
+        own.in_flight_batches = runs.map(|(first, run)| (*first, run.last)).collect();
         own.advance();
         own
     }
@@ -243,91 +253,6 @@ impl SharePartition {
         let has_room = self.end - self.start < self.in_flight_max;
         free.map(|(first, _)| *first)
             .or_else(|| has_room.then_some(self.end))
-    }
-
-    /// Lends what is available of these batches, which were read from `from` on and follow one
-    /// another in the log: offsets between them have no record.
-    pub fn acquire(&mut self, from: i64, batches: &[LogBatch], taker: &Taker) -> Vec<Acquired> {
-        let mut acquired = Vec::new();
-        if from > self.end {
-            // It was read for what this partition was before another start.
-            return acquired;
-        }
-        let (mut count, mut reached) = (0, from);
-        for batch in batches {
-            if count >= taker.records_max {
-                break;
-            }
-            self.archive(reached, batch.first);
-            reached = batch.last + 1;
-            if !batch.is_shown {
-                self.archive(batch.first, reached);
-                continue;
-            }
-            if batch.last >= self.end {
-                if self.end - self.start >= self.in_flight_max {
-                    break;
-                }
-                self.extend(reached, State::Available);
-            }
-            let room = match taker.is_exact {
-                true => taker.records_max - count,
-                false => usize::MAX,
-            };
-            count += self.lend(batch, room, taker, &mut acquired);
-        }
-        self.advance();
-        acquired
-    }
-
-    /// Lends what is available of one batch, up to `room` records. Returns how many that is.
-    fn lend(
-        &mut self,
-        batch: &LogBatch,
-        room: usize,
-        taker: &Taker,
-        acquired: &mut Vec<Acquired>,
-    ) -> usize {
-        let mut count = 0;
-        for first in self.cut_out(batch.first, batch.last) {
-            let is_free = |run: &Run| run.state == State::Available;
-            if count >= room || !self.runs.get(&first).is_some_and(is_free) {
-                continue;
-            }
-            let left = room - count;
-            if self
-                .runs
-                .get(&first)
-                .is_some_and(|run| size(first, run.last) > left)
-            {
-                self.split(first + left as i64);
-            }
-            let Some(run) = self.runs.get_mut(&first) else {
-                continue;
-            };
-            run.deliveries += 1;
-            run.state = State::Lent {
-                to: taker.member.clone(),
-                until: taker.until,
-            };
-            count += size(first, run.last);
-            let (last, deliveries) = (run.last, run.deliveries);
-            match acquired.last_mut() {
-                Some(before)
-                    if before.last + 1 == first
-                        && before.deliveries == deliveries
-                        && size(before.first, before.last) < taker.batch_size =>
-                {
-                    before.last = last;
-                }
-                _ => acquired.push(Acquired {
-                    first,
-                    last,
-                    deliveries,
-                }),
-            }
-        }
-        count
     }
 
     /// Takes note of what a member says of records that it has: of all, or of none if it does not
@@ -553,6 +478,11 @@ impl SharePartition {
                 self.start
             );
             self.start = next;
+        }
+        while let Some(batch) = self.in_flight_batches.first_entry()
+            && *batch.get() < self.start
+        {
+            batch.remove();
         }
         let first = self.runs.keys().next().copied();
         assert!(
