@@ -1,7 +1,7 @@
 //! Base: what every room means by a number.
 //!
 //! Knows: units, ids and maps by them, readings, limits, checksums, seeded random numbers, how
-//! numbers are packed and users' text is quoted, which bug a test has planted.
+//! numbers are packed and users' text is quoted, RE2's syntax, which bug a test has planted.
 //! Must not know: I/O, async, Kafka.
 //! May use: nothing of ours. Used by: every room.
 //!
@@ -17,6 +17,7 @@ pub mod map;
 pub mod plant;
 pub mod quote;
 pub mod random;
+pub(crate) mod re2;
 pub mod reading;
 pub(crate) mod scale;
 pub mod time;

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use regex::RegexBuilder;
 use uuid::Uuid;
 
 use super::assign::Reader;
@@ -12,7 +11,7 @@ use super::group::ConsumerGroup;
 use super::member::Profile;
 use super::part::{GroupEpoch, Part};
 use super::reconcile::{Goal, next_step};
-use crate::base::limits::PATTERN_BYTES_MAX;
+use crate::base::re2::{self, Alphabet};
 use crate::groups::ask::{GroupId, MemberId};
 use crate::groups::context::Context;
 use crate::groups::error::GroupError;
@@ -21,9 +20,7 @@ use crate::groups::topics::{Partitions, Topics};
 
 /// The topics that a member's regular expression stands for: their whole names must fit.
 pub fn look_up(pattern: &str, topics: &Topics) -> Result<BTreeSet<Arc<str>>, GroupError> {
-    let mut whole = RegexBuilder::new(&format!("^(?:{pattern})$"));
-    let regex = whole.size_limit(PATTERN_BYTES_MAX.as_usize()).build();
-    let regex = regex.map_err(|_| GroupError::InvalidPattern)?;
+    let regex = re2::compile(pattern, Alphabet::Ascii).ok_or(GroupError::InvalidPattern)?;
     let fitting = topics.names().filter(|name| regex.is_match(name));
     Ok(fitting.cloned().collect())
 }

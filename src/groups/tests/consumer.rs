@@ -97,7 +97,7 @@ fn members_get_new_partitions_and_topics_that_fit_their_expression_with_the_next
     topic(&mut world, 1);
     let by_pattern = BeatAsk {
         topics: None,
-        pattern: Some("t|new-.*".into()),
+        pattern: Some(r"\Qt\E|new-[\w-.]{1,249}".into()),
         ..beat("a", 0, &[])
     };
     assert_eq!(world.beat(by_pattern).expect("a member").epoch, 1);

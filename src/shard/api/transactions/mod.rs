@@ -14,6 +14,7 @@ use bytes::Bytes;
 use regex::Regex;
 
 use crate::base::ShardId;
+use crate::base::re2::{self, Alphabet};
 use crate::cluster::Uuid;
 use crate::groups::{GroupError, OFFSETS_TOPIC};
 use crate::journal::StreamId;
@@ -60,9 +61,6 @@ pub(in crate::shard::api) enum Shape {
     /// Unknown states, and what ids must look like.
     List(Vec<StrBytes>, Option<Regex>),
 }
-
-/// What an absent or empty pattern becomes.
-const NO_PATTERN: &str = "^(?:)$";
 
 type Target = Result<(ShardId, u32), TxnError>;
 
@@ -189,13 +187,13 @@ impl Shard {
             |name: &StrBytes| state_of(name).is_none() && !OTHER_STATES.contains(&name.as_str());
         let is_none = !wanted.is_empty() && states.is_empty();
         let pattern = request.transactional_id_pattern.unwrap_or_default();
-        let Ok(pattern) = Regex::new(&format!("^(?:{})$", pattern.as_str())) else {
+        let Some(regex) = re2::compile(&pattern, Alphabet::Unicode) else {
             let code = ErrorCode::InvalidRegularExpression.code();
             let response = ListTransactionsResponse::default().with_error_code(code);
             let frame = reply::encode(context.to, &response);
             return self.send_reply(context, frame.map(|frame| vec![frame]));
         };
-        let pattern = (pattern.as_str() != NO_PATTERN).then_some(pattern);
+        let pattern = (!pattern.is_empty()).then_some(regex);
         let ask = Ask::List(Filter {
             states,
             producers: request.producer_id_filters.iter().map(|id| id.0).collect(),
