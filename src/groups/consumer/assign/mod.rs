@@ -3,6 +3,7 @@
 //! `uniform` keeps shares equal and moves few partitions; `range` gives each member the same
 //! numbers of every topic, for those who join topics.
 
+mod chains;
 mod range;
 mod uniform;
 

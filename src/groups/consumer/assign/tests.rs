@@ -112,3 +112,64 @@ fn every_partition_that_anybody_reads_is_given_to_one_of_its_readers() {
         }
     }
 }
+
+/// The least sum of squared sizes that any assignment has, found by trying all.
+fn most_even(wanted: &[Arc<BTreeSet<Uuid>>], counts: &BTreeMap<Uuid, u32>) -> Option<usize> {
+    let mut possible = BTreeSet::from([vec![0; wanted.len()]]);
+    for (topic, count) in counts {
+        let subscribers = (0..wanted.len()).filter(|member| wanted[*member].contains(topic));
+        let subscribers: Vec<usize> = subscribers.collect();
+        for _ in (0..*count).filter(|_| !subscribers.is_empty()) {
+            let mut next = BTreeSet::new();
+            for sizes in &possible {
+                for member in &subscribers {
+                    let mut sizes = sizes.clone();
+                    sizes[*member] += 1;
+                    next.insert(sizes);
+                }
+            }
+            possible = next;
+        }
+    }
+    let squares = |sizes: &Vec<usize>| sizes.iter().map(|size| size * size).sum();
+    possible.iter().map(squares).min()
+}
+
+#[test]
+fn uniform_is_as_even_as_unlike_subscriptions_allow_and_then_moves_nothing() {
+    let mut random = Random::for_fuzz("even assignments");
+    let mut held = vec![Partitions::new(); 4];
+    for _ in 0..500 {
+        let counts = TOPICS.map(|topic| (topic, random.below(5) as u32)).into();
+        let mut draw = || topics(&[random.below(3) as usize, random.below(3) as usize]);
+        let wanted = [draw(), draw(), draw(), draw()];
+
+        held = assign(Assignor::Uniform, &wanted, &held, &counts);
+
+        let squares = held.iter().map(|share| size(share).pow(2)).sum();
+        assert_eq!(
+            Some(squares),
+            most_even(&wanted, &counts),
+            "{wanted:?} {held:?}"
+        );
+        assert_eq!(assign(Assignor::Uniform, &wanted, &held, &counts), held);
+    }
+}
+
+#[test]
+fn uniform_passes_partitions_on_between_members_that_share_no_topic() {
+    let counts = [(TOPICS[0], 8), (TOPICS[1], 8), (TOPICS[2], 8)].into();
+    let wanted = [topics(&[0]), topics(&[0, 1]), topics(&[1, 2]), topics(&[2])];
+    let of = |topic: usize, numbers: std::ops::Range<i32>| (TOPICS[topic], numbers.collect());
+    let held = [
+        [of(0, 0..7)].into(),
+        [of(0, 7..8), of(1, 0..5)].into(),
+        [of(1, 5..8), of(2, 0..3)].into(),
+        [of(2, 3..8)].into(),
+    ];
+
+    let shares = assign(Assignor::Uniform, &wanted, &held, &counts);
+
+    assert_eq!(shares.iter().map(size).collect::<Vec<_>>(), [6; 4]);
+    assert_eq!(moved(&held, &shares), 3);
+}

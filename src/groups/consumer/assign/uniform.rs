@@ -1,13 +1,13 @@
-//! Equal shares: where two members read a topic, one has at most one partition more than the other
-//! of all that they have, unless nothing that it could give is for the other. What is well placed
-//! stays.
+//! The `uniform` assignor: the members' numbers of partitions are as even as their subscriptions
+//! allow. Partitions move only to make them more even: first between subscribers of one topic, then
+//! along `chains` of members.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use uuid::Uuid;
 
-use super::{Reader, readers_of};
+use super::{Reader, chains, readers_of};
 use crate::groups::topics::Partitions;
 
 /// Rounds over all topics in which shares are made equal. Members with the same topics need one or
@@ -48,6 +48,7 @@ pub fn assign(readers: &[Reader<'_>], counts: &BTreeMap<Uuid, u32>) -> Vec<Parti
         }
         enough = 0;
     }
+    chains::balance(&by_topic, &mut shares, &mut sizes);
     shares
 }
 
