@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::base::limits::PRODUCE_BYTES_PER_TURN_MAX;
 use crate::base::{Now, ShardId, Span, Ticks, is_planted};
 use crate::journal::JournalError;
-use crate::log::{AckToken, Append, Appended, FirstSequence, LogError, RecordCheck};
+use crate::log::{AckToken, Append, Appended, FirstSequence, LogError, Offset, RecordCheck};
 use crate::runtime::ConnectionId;
 use crate::shard::message::{AckWait, Outbox, ProducePart};
 use crate::shard::timers::Token;
@@ -15,8 +15,9 @@ use super::Owner;
 use super::acks::ReplyId;
 use super::refusals::Batch;
 
-/// A partition counts as new for 10 s after its creation. In that time a producer's batch may
-/// arrive whose predecessor was refused because the partition did not exist yet.
+/// A partition counts as new for 10 s after its creation, and for as long as it never had a record
+/// (KAFKA-15591). In that time a producer's batch may arrive whose predecessor was refused because
+/// the partition did not exist yet.
 const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 
 /// The connection that a request came from, and its shard: their batches are appended in order.
@@ -265,6 +266,10 @@ impl Owner {
     fn idempotent_batch(&self, part: &ProducePart, now: Ticks) -> Option<Batch> {
         let header = &part.batch.header;
         let is_recent = |created| now.since(created) < NEW_PARTITION_SPAN;
+        let never_had_a_record = || {
+            let facts = self.partitions.facts(&self.journal, part.stream);
+            facts.is_some_and(|facts| facts.end == Offset(0))
+        };
         (header.producer_id >= 0 && header.base_sequence >= 0).then(|| Batch {
             stream: part.stream,
             producer_id: header.producer_id,
@@ -272,7 +277,7 @@ impl Owner {
             sequence: header.base_sequence,
             leader_epoch: self.partitions.leader_epoch(part.stream),
             is_replicated: self.partitions.set_of(part.stream).is_some(),
-            is_new_partition: self.created_at.is_some_and(is_recent),
+            is_new_partition: self.created_at.is_some_and(is_recent) || never_had_a_record(),
         })
     }
 

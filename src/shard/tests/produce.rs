@@ -252,6 +252,20 @@ fn a_batch_does_not_overtake_one_that_was_refused_before_the_topic_existed() {
     assert_eq!(broker.values(socket, "t", 0), [[0], [1]]);
 }
 
+#[test]
+fn a_batch_does_not_overtake_the_first_one_of_a_partition_however_old_that_is() {
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", 1);
+    broker.pass(Span::seconds(11));
+    let socket = broker.connect();
+
+    let codes = [1, 2, 0, 1, 2].map(|sequence| send_numbered(&mut broker, socket, sequence));
+
+    let retry = ErrorCode::NotLeaderOrFollower.code();
+    assert_eq!(codes, [retry, retry, 0, 0, 0]);
+    assert_eq!(broker.values(socket, "t", 0), [[0], [1], [2]]);
+}
+
 /// OUT_OF_ORDER_SEQUENCE_NUMBER for its oldest batch is fatal for librdkafka.
 #[test]
 fn a_producer_continues_its_sequence_in_a_topic_that_was_created_again() {
