@@ -1,5 +1,8 @@
 //! Compacted partitions over a journal: what stays, what goes, and what readers get.
 
+#[path = "compaction_search_tests.rs"]
+mod search;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;

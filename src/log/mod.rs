@@ -28,6 +28,7 @@ pub mod replicated;
 mod waiters;
 mod watches;
 
+mod offset_search;
 pub mod read;
 pub mod retention;
 mod retention_arrivals;
@@ -69,6 +70,7 @@ pub use error::LogError;
 pub use inquiries::ProducerFacts;
 pub use key_reads::COMPACTION_READ;
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
+pub use offset_search::OffsetSearch;
 pub use partitions::{Append, Appended, Deleted, PartitionFacts, Partitions, PartitionsSettings};
 pub use producers::FirstSequence;
 pub use read::{

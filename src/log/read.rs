@@ -8,7 +8,7 @@ use super::transactions::Aborted;
 use crate::base::ByteCount;
 use crate::base::limits::BATCH_BYTES_MAX;
 use crate::journal::{ReadRequest, ReadToken, SearchRequest, Slice, StreamId};
-use crate::wire::batch::{Marks, marks};
+use crate::wire::batch::{BatchHeader, Marks, marks};
 
 /// `isolation_level` of Fetch and ListOffsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -123,7 +123,7 @@ impl OffsetFound {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetPlan {
     Known(OffsetFound),
-    /// Search the journal, then look into what it found (`SearchPlan::look_into`).
+    /// The journal must be searched: see `Partitions::start_search`.
     Search(SearchPlan),
 }
 
@@ -157,24 +157,59 @@ impl SearchPlan {
             time: 0,
             end: self.until,
             is_cut: false,
+            before: None,
             behind: None,
+            indexed_time: i64::MIN,
             otherwise: OffsetFound::NONE,
             walk: None,
         };
         let Some(slice) = found else {
             return nothing;
         };
-        RecordSearch {
-            time: self.time.unwrap_or(slice.head.time_max),
-            end: slice.head.end().into(),
-            otherwise: OffsetFound {
-                offset: slice.head.first.0.max(self.log_start.0),
-                time: slice.head.time_max,
-                leader_epoch: slice.head.term.0,
-            },
-            walk: marks(&slice.payload, BATCH_BYTES_MAX.as_usize()).ok(),
+        let (first, end) = (slice.head.first.into(), slice.head.end().into());
+        let mut search = RecordSearch {
+            end,
+            indexed_time: slice.head.time_max,
             ..nothing
+        };
+        let latest = latest_time(slice);
+        if latest < Some(self.time.unwrap_or(slice.head.time_max)) {
+            // The batch was found by the timestamp of a record that compaction has removed.
+            search.behind = Some(self.starting_at(end));
+            if self.time.is_some() {
+                return search;
+            }
+            search.before = Some(Self {
+                until: first,
+                ..*self
+            });
         }
+        if let Some(latest) = latest {
+            search.time = self.time.unwrap_or(latest);
+            search.otherwise = OffsetFound {
+                offset: first.max(self.log_start).0,
+                time: latest,
+                leader_epoch: slice.head.term.0,
+            };
+            search.walk = marks(&slice.payload, BATCH_BYTES_MAX.as_usize()).ok();
+        }
+        search
+    }
+
+    fn starting_at(&self, log_start: Offset) -> Self {
+        Self { log_start, ..*self }
+    }
+}
+
+/// The largest timestamp of the records that a batch still has; None if it has no records.
+/// Compaction updates the batch's header, but the journal's index keeps the original timestamp.
+fn latest_time(slice: &Slice) -> Option<i64> {
+    let is_compacted = |header: &BatchHeader| i64::from(header.count) < i64::from(slice.head.count);
+    match BatchHeader::parse(&slice.payload).ok().filter(is_compacted) {
+        Some(header) if header.count == 0 => None,
+        Some(header) if header.max_timestamp >= 0 => Some(header.max_timestamp),
+        // For records without timestamps the index has the time of their arrival.
+        Some(_) | None => Some(slice.head.time_max),
     }
 }
 
@@ -187,8 +222,12 @@ pub struct RecordSearch {
     end: Offset,
     /// A record that is late enough lies below the log start.
     is_cut: bool,
+    /// The offsets before the batch, if the largest timestamp may be among them after all.
+    before: Option<SearchPlan>,
     /// As `behind()`.
     behind: Option<SearchPlan>,
+    /// The timestamp by which the journal found the batch.
+    indexed_time: i64,
     /// The batch's first offset: of a batch that can not be walked, or whose header claims a time
     /// that no record has. A consumer that begins there misses nothing.
     otherwise: OffsetFound,
@@ -221,11 +260,7 @@ impl RecordSearch {
                     });
                 }
                 None if self.is_cut && self.plan.time.is_some() => {
-                    let log_start = self.end;
-                    self.behind = Some(SearchPlan {
-                        log_start,
-                        ..self.plan
-                    });
+                    self.behind = Some(self.plan.starting_at(self.end));
                     break Some(self.otherwise);
                 }
                 Some(Err(_)) | None => break Some(self.otherwise),
@@ -235,10 +270,19 @@ impl RecordSearch {
         found
     }
 
-    /// After the last step: the batch was found by records that are deleted, and has no other. This
-    /// search is to follow, and its answer counts.
+    /// After the last step: the offsets behind the batch, if it was found by records that are
+    /// deleted or compacted away, so that the search must go on there.
     pub fn behind(&self) -> Option<SearchPlan> {
         self.behind
+    }
+
+    /// After the last step: the ranges that may still have the answer, given that a record with the
+    /// timestamp `found_time` is known.
+    pub(super) fn remaining(&self, found_time: i64) -> impl Iterator<Item = SearchPlan> {
+        // In a search for the largest timestamp, the index has none above this batch's.
+        let is_open = self.indexed_time >= found_time;
+        let ranges = self.behind.into_iter().chain(self.before);
+        ranges.filter(move |range| is_open && range.log_start < range.until)
     }
 }
 

@@ -161,6 +161,23 @@ fn the_largest_time_finds_the_first_record_that_has_it() {
 }
 
 #[test]
+fn under_read_committed_the_largest_time_has_no_offset_while_its_record_is_not_stable() {
+    for (time, expected) in [(39, (3, 40)), (40, (3, 40)), (41, (-1, -1))] {
+        let mut world = world();
+        let open = BatchBuilder::new().producer(1, 0, 0).transactional();
+        let open = check_produced(&open.value(5, b"open").build()).expect("valid");
+        world.append(&open).expect("appended");
+        world.append(&batch(&[time])).expect("appended");
+        world.flush();
+
+        let found = world.list_with(OffsetSpec::MaxTimestamp, Isolation::ReadCommitted);
+
+        assert_eq!((found.offset, found.time), expected, "{time}");
+        assert_eq!(world.list(OffsetSpec::MaxTimestamp).time, time.max(40));
+    }
+}
+
+#[test]
 fn a_time_is_found_inside_compressed_batches_too() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut world = World::with(&[]);
@@ -200,6 +217,7 @@ fn a_search_within_a_batch_goes_on_where_it_was_interrupted() {
     let mut world = world();
     let mut slice = world.read(2).expect("read").swap_remove(0);
     slice.payload = values.build();
+    slice.head.time_max = 999;
     let plan = SearchPlan {
         stream: P,
         log_start: Offset(0),

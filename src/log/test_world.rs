@@ -230,21 +230,24 @@ impl World {
     }
 
     pub fn list(&mut self, spec: OffsetSpec) -> OffsetFound {
-        let isolation = Isolation::ReadUncommitted;
+        self.list_with(spec, Isolation::ReadUncommitted)
+    }
+
+    pub fn list_with(&mut self, spec: OffsetSpec, isolation: Isolation) -> OffsetFound {
         let plan = self.partitions.plan_offset(P, spec, isolation, None);
-        match plan.expect("the partition is there") {
-            OffsetPlan::Known(found) => found,
-            OffsetPlan::Search(mut plan) => loop {
-                let request = plan.request(ReadToken(2));
-                let found = self.run_search(request).result.expect("a search");
-                let mut search = plan.look_into(found.first());
-                let mut all = usize::MAX;
-                let found = search.step(&mut all);
-                match search.behind() {
-                    Some(behind) => plan = behind,
-                    None => break found.expect("all of it was looked at"),
-                }
-            },
+        let mut search = match plan.expect("the partition is there") {
+            OffsetPlan::Known(found) => return found,
+            OffsetPlan::Search(plan) => self.partitions.start_search(plan),
+        };
+        loop {
+            let request = search.plan().request(ReadToken(2));
+            let slices = self.run_search(request).result.expect("a search");
+            let mut batch = search.plan().look_into(slices.first());
+            let mut all = usize::MAX;
+            let found = batch.step(&mut all).expect("all of it was looked at");
+            if let Some(found) = search.advance(&batch, found) {
+                return found;
+            }
         }
     }
 

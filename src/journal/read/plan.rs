@@ -232,17 +232,24 @@ impl<'a> View<'a> {
         let stream = self.book.streams.get(request.stream);
         let stream = stream.ok_or(JournalError::OutOfRange)?;
         let mut best: Option<Place> = None;
-        let known = |best: &Option<Place>| best.map_or(i64::MIN, |place| place.row.time_max);
+        // Whether an entry with this time and first index is a better answer than `best`.
+        let beats = |time_max: i64, first: Index, best: &Option<Place>| match (request.time, best) {
+            (Some(time), _) => time_max >= time,
+            (None, None) => time_max > EntryHead::NO_TIME,
+            (None, Some(Place { row, .. })) => {
+                (time_max, Reverse(first)) > (row.time_max, Reverse(row.first))
+            }
+        };
+        let promising = |part: &Part, best: &Option<Place>| {
+            let overlaps = part.first < request.until && request.from < part.end;
+            overlaps && beats(part.time_max, part.first, best)
+        };
         for part in in_order(&stream.parts, request.time) {
-            let promising = |part: &Part, best: &Option<Place>| match request.time {
-                Some(time) => part.time_max >= time,
-                None => part.time_max > known(best),
-            };
-            if part.first >= request.until || !promising(part, &best) {
+            if !promising(part, &best) {
                 continue;
             }
             for piece in in_order(self.unfolded(request.stream, part)?, request.time) {
-                if piece.first >= request.until || !promising(piece, &best) {
+                if !promising(piece, &best) {
                     continue;
                 }
                 let from = stream.first.max(piece.first).max(*seen);
@@ -250,11 +257,8 @@ impl<'a> View<'a> {
                     if place.row.end() > request.until || place.start() >= self.horizon {
                         return false;
                     }
-                    let better = match request.time {
-                        Some(time) => place.row.time_max >= time,
-                        None => place.row.time_max > known(&best),
-                    };
-                    let better = better && place.row.time_max != EntryHead::GAP_TIME;
+                    let better = beats(place.row.time_max, place.row.first, &best)
+                        && place.row.time_max != EntryHead::GAP_TIME;
                     if better {
                         best = Some(place);
                     }

@@ -89,8 +89,9 @@ impl Owner {
             Some(ReadFor::Fetch { gather, index }) => {
                 self.fetch_read_finished(gather, index, done, out);
             }
-            Some(ReadFor::Offset { reply, index, plan }) => {
-                self.search_finished((reply, index), plan, done, out)
+            Some(ReadFor::Offset(query)) => {
+                self.search_finished(*query, done, out);
+                self.continue_searches(out);
             }
             None => {}
         }

@@ -4,18 +4,17 @@
 //! `Budget` allows.
 
 use crate::journal::{ReadDone, StreamId};
-use crate::log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch, SearchPlan};
+use crate::log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
 use crate::shard::message::{OffsetAsk, Outbox, QueryPart, QueryResult};
 
 use super::Owner;
 use super::acks::ReplyId;
-use super::reads::ReadFor;
+use super::reads::{OffsetQuery, ReadFor};
 
 /// A search within a batch that goes on in the next turn.
 pub(super) struct LongSearch {
-    reply: ReplyId,
-    index: usize,
-    search: RecordSearch,
+    query: OffsetQuery,
+    batch: RecordSearch,
 }
 
 impl Owner {
@@ -47,8 +46,13 @@ impl Owner {
             .plan_offset(part.stream, spec, isolation, claimed);
         let found = match plan {
             Ok(OffsetPlan::Search(plan)) => {
-                let index = self.acks.add_search(reply, part.place);
-                return self.search((reply, index), plan, out);
+                let query = OffsetQuery {
+                    reply,
+                    index: self.acks.add_search(reply, part.place),
+                    search: self.partitions.start_search(plan),
+                };
+                self.search(query, out);
+                return self.continue_searches(out);
             }
             Ok(OffsetPlan::Known(found)) => Ok(QueryResult::Offset(found)),
             Err(error) => Err(error),
@@ -56,37 +60,28 @@ impl Owner {
         self.acks.add_query_result(reply, part.place, found, false);
     }
 
-    fn search(&mut self, (reply, index): (ReplyId, usize), plan: SearchPlan, out: &mut Outbox) {
+    fn search(&mut self, query: OffsetQuery, out: &mut Outbox) {
         let token = self.reads.next_read();
         self.budget.note_search();
-        match self.journal.search(plan.request(token)) {
-            Some(done) => self.search_finished((reply, index), plan, done, out),
-            None => {
-                let purpose = ReadFor::Offset { reply, index, plan };
-                self.reads.started(token, purpose);
-            }
+        match self.journal.search(query.search.plan().request(token)) {
+            Some(done) => self.search_finished(query, done, out),
+            None => self.reads.started(token, ReadFor::Offset(Box::new(query))),
         }
     }
 
-    pub(super) fn search_finished(
-        &mut self,
-        (reply, index): (ReplyId, usize),
-        plan: SearchPlan,
-        done: ReadDone,
-        out: &mut Outbox,
-    ) {
-        let translate = |error| self.partitions.read_error(plan.stream, error);
-        match done.result.map_err(translate) {
+    /// Queues the batch that the journal has found for `continue_searches`.
+    pub(super) fn search_finished(&mut self, query: OffsetQuery, done: ReadDone, out: &mut Outbox) {
+        let plan = query.search.plan();
+        match done.result {
             Ok(slices) => {
-                let search = plan.look_into(slices.first());
-                self.long_searches.push_back(LongSearch {
-                    reply,
-                    index,
-                    search,
-                });
-                self.continue_searches(out);
+                let batch = plan.look_into(slices.first());
+                self.long_searches.push_back(LongSearch { query, batch });
             }
-            Err(error) => self.acks.search_finished(reply, index, Err(error), out),
+            Err(error) => {
+                let error = self.partitions.read_error(plan.stream, error);
+                self.acks
+                    .search_finished(query.reply, query.index, Err(error), out);
+            }
         }
     }
 
@@ -96,16 +91,18 @@ impl Owner {
         while self.budget.searched > 0
             && let Some(mut first) = self.long_searches.pop_front()
         {
-            let Some(found) = first.search.step(&mut self.budget.searched) else {
+            let Some(found) = first.batch.step(&mut self.budget.searched) else {
                 return self.long_searches.push_back(first);
             };
-            if let Some(plan) = first.search.behind() {
-                self.search((first.reply, first.index), plan, out);
+            let LongSearch { mut query, batch } = first;
+            let Some(found) = query.search.advance(&batch, found) else {
+                self.budget.note_repeated_search();
+                self.search(query, out);
                 continue;
-            }
+            };
             let found = Ok(QueryResult::Offset(found));
             self.acks
-                .search_finished(first.reply, first.index, found, out);
+                .search_finished(query.reply, query.index, found, out);
         }
     }
 }

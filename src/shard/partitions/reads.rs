@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::base::ShardId;
 use crate::journal::ReadToken;
-use crate::log::{LogError, SearchPlan};
+use crate::log::{LogError, OffsetSearch};
 use crate::shard::message::{FetchedPart, Place};
 use crate::shard::timers::Token;
 
@@ -27,16 +27,20 @@ pub struct Gather<P> {
 }
 
 /// The request that a read belongs to.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub enum ReadFor {
     /// A fetch, and the index of the part.
     Fetch { gather: GatherId, index: usize },
-    /// A search for the offset of a timestamp, and the index of its query.
-    Offset {
-        reply: ReplyId,
-        index: usize,
-        plan: SearchPlan,
-    },
+    /// A search for the offset of a timestamp.
+    Offset(Box<OffsetQuery>),
+}
+
+/// One partition's search by timestamp, and the index of its query in the reply.
+#[derive(Debug)]
+pub struct OffsetQuery {
+    pub reply: ReplyId,
+    pub index: usize,
+    pub search: OffsetSearch,
 }
 
 /// All reads in flight of a shard.

@@ -1,0 +1,72 @@
+//! ListOffsets by timestamp, over as many batches as it takes.
+//!
+//! The journal finds a batch by the largest timestamp that it had when it was appended. That is
+//! only an upper bound once compaction or DeleteRecords has removed records, so the first batch
+//! found does not always have the answer.
+
+use std::cmp::Reverse;
+
+use super::offset::Offset;
+use super::partitions::Partitions;
+use super::read::{OffsetFound, RecordSearch, SearchPlan};
+
+/// A search by timestamp. The caller searches the journal as `plan` says, looks into the batch
+/// (`SearchPlan::look_into`), and calls `advance`, until that returns the answer.
+#[derive(Debug)]
+pub struct OffsetSearch {
+    /// The range that is being searched.
+    current: SearchPlan,
+    /// The ranges that are still to be searched.
+    pending: Vec<SearchPlan>,
+    /// The best answer so far.
+    best: OffsetFound,
+    /// The client's isolation level hides the records from this offset on.
+    visible_end: Offset,
+}
+
+impl Partitions {
+    /// Starts the search that `plan_offset` has asked for.
+    pub fn start_search(&self, plan: SearchPlan) -> OffsetSearch {
+        // As in Kafka, the largest timestamp is that of the whole partition. If its record is not
+        // stable yet, a `read_committed` client gets no offset, rather than that of an older one.
+        let partition = self.find(plan.stream).filter(|_| plan.time.is_none());
+        let until = partition.map_or(plan.until, |partition| partition.high_watermark);
+        OffsetSearch {
+            current: SearchPlan { until, ..plan },
+            pending: Vec::new(),
+            best: OffsetFound::NONE,
+            visible_end: plan.until,
+        }
+    }
+}
+
+impl OffsetSearch {
+    /// The next search of the journal.
+    pub fn plan(&self) -> SearchPlan {
+        self.current
+    }
+
+    /// Takes the result of the last `RecordSearch::step`. Returns the answer for the client, or
+    /// None if there is another `plan`.
+    pub fn advance(&mut self, batch: &RecordSearch, found: OffsetFound) -> Option<OffsetFound> {
+        let rank = |found: OffsetFound| (found.offset >= 0, found.time, Reverse(found.offset));
+        let is_better = match self.current.time {
+            Some(_) => batch.behind().is_none(),
+            None => rank(found) > rank(self.best),
+        };
+        if is_better {
+            self.best = found;
+        }
+        self.pending.extend(batch.remaining(self.best.time));
+        if let Some(next) = self.pending.pop() {
+            self.current = next;
+            return None;
+        }
+        let is_visible = self.best.offset < self.visible_end.0;
+        Some(if is_visible {
+            self.best
+        } else {
+            OffsetFound::NONE
+        })
+    }
+}
