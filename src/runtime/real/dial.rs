@@ -2,16 +2,15 @@
 //! long to resolve, and a peer long to answer.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::mpsc::channel;
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 use socket2::Socket;
 
-use super::bind::resolve;
 use super::core::Core;
+use super::lookups::{Lookups, Resolved};
 use super::mesh::{Door, Envelope};
 use super::socket;
 use crate::runtime::event::{Dial, DialRefusal, DialTicket, Event};
@@ -22,13 +21,12 @@ use crate::runtime::system::errno_of;
 /// after one second: who dials again does the same.
 const DIAL_WAIT: Duration = Duration::from_secs(1);
 
-/// Threads of one core that dial. A resolver may hold one for half a minute after its dial was
-/// answered.
+/// Threads of one core that dial or look up a name.
 const THREADS_MAX: usize = 256;
 
-/// Counts the threads that dial for one core: each has a clone.
+/// The look-ups of one core. Each of its threads has a clone, which also counts them.
 #[derive(Default)]
-pub(super) struct Dialler(Arc<()>);
+pub(super) struct Dialler(Arc<Lookups>);
 
 impl<M: Machine> Core<M> {
     pub(super) fn dial(&self, local: usize, dial: Dial) {
@@ -88,10 +86,14 @@ fn unknown(words: String) -> DialRefusal {
 }
 
 /// Tries the addresses of the host in turn; each has its share of the time that is left.
-fn connect(dial: &Dial, held: &Arc<()>) -> Result<Socket, DialRefusal> {
+fn connect(dial: &Dial, lookups: &Arc<Lookups>) -> Result<Socket, DialRefusal> {
     let Dial { host, port, .. } = dial;
     let until = Instant::now() + DIAL_WAIT;
-    let addresses = addresses_of(host, *port, held)
+    let Resolved {
+        addresses,
+        is_stale,
+    } = lookups
+        .resolve(host, *port)
         .map_err(|error| unknown(format!("the host {host} is not known: {error}")))?;
     let (mut words, mut refused, mut silent) = (String::new(), false, false);
     for (tried, address) in addresses.iter().enumerate() {
@@ -112,7 +114,8 @@ fn connect(dial: &Dial, held: &Arc<()>) -> Result<Socket, DialRefusal> {
             }
         }
     }
-    let nobody_listens = refused && !silent;
+    // A refusal at an address that the peer may have left does not prove that its process ended.
+    let nobody_listens = refused && !silent && !is_stale;
     Err(DialRefusal {
         nobody_listens,
         words,
@@ -135,24 +138,6 @@ fn unless_own(socket: Socket) -> io::Result<Socket> {
     }
 }
 
-/// The resolver knows no time-out of ours, so it has a thread that may be left behind.
-fn addresses_of(host: &str, port: u16, held: &Arc<()>) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(ip) = host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(ip, port)]);
-    }
-    let (host, held) = (host.to_owned(), held.clone());
-    let (sender, found) = channel();
-    Builder::new().name("resolve".to_owned()).spawn(move || {
-        let _held = held;
-        // Nobody waits any more if this took too long.
-        let _ = sender.send(resolve(&host, port));
-    })?;
-    found.recv_timeout(DIAL_WAIT / 2).unwrap_or_else(|_| {
-        let error = io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
-        Err(error)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Read;
@@ -160,6 +145,7 @@ mod tests {
 
     use socket2::{Domain, Type};
 
+    use super::super::lookups::tests::SlowServer;
     use super::*;
 
     fn listen() -> (TcpListener, SocketAddr) {
@@ -233,6 +219,26 @@ mod tests {
 
         let (mut stream, _) = listener.accept().expect("it connects");
         assert_eq!(stream.read(&mut [0]).expect("an end in order"), 0);
+    }
+
+    #[test]
+    fn a_slow_name_server_only_delays_the_connection() {
+        let (_listener, address) = listen();
+        let closed = socket();
+        let closed = closed
+            .local_addr()
+            .expect("bound")
+            .as_socket()
+            .expect("IPv4");
+        let server = SlowServer::new();
+        let connect = |port| connect(&dial(1, "peer", port), &server.lookups);
+
+        connect(address.port()).expect_err("the name is not resolved yet");
+        server.answer(Some([127, 0, 0, 1]));
+
+        connect(address.port()).expect("the late answer is used");
+        let refusal = connect(closed.port()).expect_err("the port is closed");
+        assert!(!refusal.nobody_listens, "the peer may have moved");
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod gather;
 mod helper;
 mod inbox;
 mod listen;
+mod lookups;
 mod mesh;
 mod net;
 mod patience;
