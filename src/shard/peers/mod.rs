@@ -20,6 +20,7 @@ pub mod claim;
 pub mod comings;
 mod connection;
 pub mod contact;
+mod dial_failures;
 mod fragments;
 mod greeting;
 pub mod handshake;
@@ -49,6 +50,7 @@ use crate::shard::turn::Turn;
 use claim::{Refused, SENT_AWAY};
 use connection::{PeerConnection, Role, Stage};
 use contact::Contact;
+use dial_failures::DialFailures;
 use fragments::FRAGMENT;
 use handshake::{Purpose, why_unknown};
 use life::ALIVE;
@@ -93,6 +95,7 @@ pub struct Peers {
     contacts: BTreeMap<NodeId, Contact>,
     /// Dials in flight. One for a records connection names its control connection.
     dials: BTreeMap<DialTicket, (NodeId, Option<ConnectionId>)>,
+    dial_failures: DialFailures,
     next_ticket: u64,
     ticked: Ticks,
     /// When it last began to do something after a long pause.
@@ -126,6 +129,7 @@ impl Peers {
             connections: IdMap::default(),
             migrations: Migrations::default(),
             dials: BTreeMap::new(),
+            dial_failures: DialFailures::default(),
             next_ticket: 0,
             ticked: Ticks(0),
             woke: Ticks(0),
@@ -238,12 +242,21 @@ impl Peers {
         contact.dial_at = now + contact.dial_wait;
         contact.dial_wait = Span(contact.dial_wait.0 * 2).min(REDIAL_WAIT);
         turn.timers.set(contact.dial_at, Timer::Peers);
+        if outcome.is_ok() {
+            self.dial_failures.connected(node);
+        }
         match outcome {
             // The other node dials the link. This one only asks which process it is.
             Ok(id) if self.own > node => self.greet(id, node, Purpose::Legacy, turn),
             Ok(id) => self.greet(id, node, Purpose::Link, turn),
             Err(refusal) => {
                 contact.is_dialled = false;
+                // All shards dial the same address, and a planned stop closes it.
+                let is_expected = refusal.nobody_listens && contact.has_left;
+                let is_logged = self.shard == ShardId::ZERO && !is_expected;
+                if is_logged && self.dial_failures.failed(node, &refusal.words, now) {
+                    tracing::warn!("cannot reach node {}: {}", node.0, refusal.words);
+                }
                 if refusal.nobody_listens && !contact.has_ended && contact.link.is_none() {
                     contact.has_ended = true;
                     contact.claim.ended();
@@ -461,6 +474,7 @@ impl Peers {
         if let Some(contact) = self.contacts.get_mut(&node) {
             (contact.lost, contact.has_left) = (now, has_left);
         }
+        self.dial_failures.connected(node);
         self.dial(now);
     }
 

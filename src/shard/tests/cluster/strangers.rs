@@ -174,3 +174,21 @@ fn a_node_of_the_last_release_gets_heartbeats_and_replication_on_its_one_connect
     assert!(kinds.iter().any(|kind| *kind < First::Letter as u8));
     assert!(!kinds.contains(&(First::Fragment as u8)), "{kinds:?}");
 }
+
+#[test]
+fn the_reason_of_a_failing_dial_is_logged_once() {
+    let mut cluster = Cluster::down(98, 2);
+    let lines = logged(|| {
+        cluster.boot(0);
+        cluster.boot(1);
+        cluster.pass(Span::seconds(8));
+    });
+
+    let lines: Vec<_> = lines
+        .iter()
+        .filter(|it| it.contains("cannot reach node"))
+        .collect();
+    let reason = "node 2: can not connect to node-2:9192: connection refused";
+    assert_eq!(lines.len(), 2, "one line of each node: {lines:#?}");
+    assert!(lines.iter().all(|it| it.contains(reason)), "{lines:#?}");
+}
