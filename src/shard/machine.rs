@@ -331,6 +331,7 @@ impl Shard {
         if self.nodes.is_some() {
             self.repair();
             self.tend_if_alarmed();
+            self.listen_if_registered();
             self.send_refusals();
             self.answer_inquiries();
             self.go_on_leaving();

@@ -1,7 +1,7 @@
 //! Every shard's copy of the metadata: received from shard 0 at start, kept up to date by its
 //! changes, and applied to the shard's partitions.
 
-use crate::base::ShardId;
+use crate::base::{ShardId, Span};
 use crate::cluster::{
     Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_LEVEL, Refusal,
 };
@@ -20,6 +20,9 @@ use super::machine::Shard;
 use super::message::{Message, Outcome};
 use super::stop::EXIT_STORAGE;
 use super::timers::Token;
+
+/// How long a node of a new cluster waits for the others to register before it serves clients.
+const REGISTRATION_WAIT: Span = Span::seconds(5);
 
 impl Shard {
     /// This shard's copy of the metadata, for tests and simulations. None until shard 0 has sent
@@ -201,9 +204,38 @@ impl Shard {
                  with flush.messages or flush.ms, their consumers are not told"
             );
         }
+        self.clients.listeners.held_since = Some(self.turn.now.ticks);
+        self.listen_if_registered();
+    }
+
+    /// Shard 0, once a turn: opens the listeners when this node is ready and awaits no other.
+    pub(super) fn listen_if_registered(&mut self) {
+        let Some(since) = self.clients.listeners.held_since else {
+            return;
+        };
+        if self.turn.now.ticks.since(since) < REGISTRATION_WAIT && self.awaits_registration() {
+            return;
+        }
+        self.clients.listeners.held_since = None;
         if self.life.stopping.is_none() {
             self.restore_listeners();
         }
+    }
+
+    /// True if the cluster is new and a node is about to register. Until then, a topic with a
+    /// replica on every node would be refused with an error that clients do not retry.
+    fn awaits_registration(&self) -> bool {
+        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
+            return false;
+        };
+        // Empty nodes found a cluster only when the founder has links to all. A founder without
+        // such a link was a single node before, and must not wait for newcomers.
+        let is_founder = known.founder() == Some(self.config.node);
+        let mut contacts = nodes.peers.contacts();
+        known.topics().next().is_none()
+            && contacts.any(|(node, contact)| {
+                known.member(node).is_none() && (contact.link.is_some() || !is_founder)
+            })
     }
 
     /// Shard 0: every shard and every listener is ready.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use crate::base::Ticks;
 use crate::runtime::{Actions, Bind, ListenerId};
 use crate::shard::config::address::{Addresses, Listener};
 use crate::shard::message::Message;
@@ -34,6 +35,8 @@ pub struct Listeners {
     pub bind: Vec<Bind>,
     /// Other nodes may connect before clients may.
     pub is_for_nodes: bool,
+    /// Shard 0: since when clients are held off because nodes of a new cluster have not registered.
+    pub held_since: Option<Ticks>,
     is_told: bool,
 }
 
@@ -46,6 +49,7 @@ impl Listeners {
             close: Vec::new(),
             bind: Vec::new(),
             is_for_nodes: false,
+            held_since: None,
             is_told: false,
         }
     }

@@ -136,3 +136,23 @@ fn three_empty_nodes_all_vote_within_seconds() {
     let waited = cluster.net.now().since(begun);
     assert!(waited < Span::seconds(5), "{waited:?}");
 }
+
+#[test]
+fn a_new_cluster_takes_a_topic_for_all_nodes_as_soon_as_any_node_serves() {
+    for seed in 0..4 {
+        let mut cluster = Cluster::start(seed);
+        let mut serving = None;
+        cluster.until("a node serves", |cluster| {
+            serving = (0..NODES).find(|node| {
+                let shard = cluster.net.world(*node).machine(ShardId::ZERO);
+                shard.is_some_and(|it| it.clients.listeners.state == ListenState::Listening)
+            });
+            serving.is_some()
+        });
+        let serving = serving.expect("a node");
+
+        let known = cluster.metadata(serving).expect("metadata");
+        assert_eq!(known.nodes().len(), NODES, "seed {seed}");
+        cluster.create_topic(serving, "first", 1);
+    }
+}
