@@ -208,12 +208,7 @@ fn items<'a>(
                 ),
             ));
         }
-        // Kafka's way to say "all addresses".
-        let all = address
-            .starts_with(':')
-            .then(|| format!("0.0.0.0{address}"));
-        let address = all.as_deref().unwrap_or(address);
-        let at = HostPort::read(address).map_err(|what| ListenersError {
+        let at = read_address(address).map_err(|what| ListenersError {
             key,
             message: format!("{key} {address}: {what}; write it as HOST:PORT"),
             is_syntax: true,
@@ -232,6 +227,31 @@ fn items<'a>(
     Ok(found)
 }
 
+/// Reads the address of a listener. As in Kafka, `:PORT` stands for all addresses.
+///
+/// # Errors
+/// What is missing or wrong.
+pub fn read_address(address: &str) -> Result<HostPort, &'static str> {
+    match address.starts_with(':') {
+        true => HostPort::read(&format!("0.0.0.0{address}")),
+        false => HostPort::read(address),
+    }
+}
+
+/// Whether a listener is PLAINTEXT, by a value of `listener.security.protocol.map` or else by its
+/// name. None: neither names a protocol.
+pub fn is_plaintext(name: &str, map: &str) -> Option<bool> {
+    security_of(name, map).map(|security| security.eq_ignore_ascii_case(PLAINTEXT))
+}
+
+fn security_of<'a>(name: &'a str, map: &'a str) -> Option<&'a str> {
+    let mut pairs = pairs_of(map).filter_map(|pair| pair.ok());
+    let mapped = pairs.find(|(from, _)| from.eq_ignore_ascii_case(name));
+    mapped
+        .map(|(_, to)| to)
+        .or(is_security(name).then_some(name))
+}
+
 fn check_security(
     item: &Item<'_>,
     values: InForce<'_>,
@@ -239,16 +259,10 @@ fn check_security(
 ) -> Result<(), ListenersError> {
     let Item { name, written, .. } = item;
     let map = values.set(MAP).next().map_or("", |(_, text)| text);
-    let mut pairs = pairs_of(map).filter_map(|pair| pair.ok());
-    let mapped = pairs.find(|(from, _)| from.eq_ignore_ascii_case(name));
-    let security = mapped.map_or(name.as_str(), |(_, to)| to);
-    if security.eq_ignore_ascii_case(PLAINTEXT) {
-        return Ok(());
-    }
-    let what = if mapped.is_some() || is_security(security) {
-        format!("needs {security}, and only {PLAINTEXT} is supported yet")
-    } else {
-        format!("has no known security protocol; add {name}:{PLAINTEXT} to {MAP}")
+    let what = match security_of(name, map) {
+        Some(security) if security.eq_ignore_ascii_case(PLAINTEXT) => return Ok(()),
+        Some(security) => format!("needs {security}, and only {PLAINTEXT} is supported yet"),
+        None => format!("has no known security protocol; add {name}:{PLAINTEXT} to {MAP}"),
     };
     Err(invalid(key, format!("{key}: {written} {what}")))
 }

@@ -215,6 +215,16 @@ pub fn warn_if_open(listeners: &Listeners) {
     }
 }
 
+pub(super) fn warn_if_no_secret(peers: Option<&PeerList>) {
+    if let Some(peers) = peers.filter(|peers| peers.is_unprotected()) {
+        tracing::warn!(
+            "all listeners are PLAINTEXT and peer.secret.file is not set: any process that reaches \
+             port {} can act as a node, and read or change all data",
+            peers.own_address().port
+        );
+    }
+}
+
 /// The first port and those of all shards must be ports.
 fn check_range(at: &HostPort, flag: &str, shards: usize) -> Result<(), Failure> {
     let last = usize::from(at.port) + shards.saturating_sub(1);

@@ -41,6 +41,15 @@ impl DataDir {
     /// said how many there are. A new shard i lives in directory i mod n of `paths`; from then on
     /// the manifest decides.
     pub fn open(paths: &[PathBuf], new: Wanted) -> Result<Self, Failure> {
+        Self::open_for(paths, new, false)
+    }
+
+    /// As `open`. A new manifest records whether the node has peers.
+    pub(super) fn open_for(
+        paths: &[PathBuf],
+        new: Wanted,
+        has_peers: bool,
+    ) -> Result<Self, Failure> {
         let Wanted {
             node,
             shards,
@@ -68,6 +77,7 @@ impl DataDir {
                 (
                     Manifest {
                         segment_bytes,
+                        created_with_peers: has_peers,
                         ..manifest
                     },
                     0,
@@ -161,6 +171,12 @@ pub fn is_one(path: &Path) -> bool {
 pub fn node(path: &Path) -> Option<NodeId> {
     let manifest = read_manifest(path).ok().flatten();
     manifest.map(|manifest| manifest.node)
+}
+
+/// True if the directory was created for a node of a cluster.
+pub(super) fn was_created_with_peers(path: &Path) -> bool {
+    let manifest = read_manifest(path).ok().flatten();
+    manifest.is_some_and(|manifest| manifest.created_with_peers)
 }
 
 /// Takes hold of a directory that is there, as a broker would; its manifest, too.

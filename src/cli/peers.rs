@@ -1,10 +1,12 @@
 //! `--peers`: the nodes of a cluster, as each of them is told.
 
 pub mod bootstrap;
+mod controller_listener;
+pub(super) mod topology;
 pub(super) mod twice;
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use uuid::Uuid;
 
@@ -19,12 +21,15 @@ use super::listen::HostPort;
 use super::{Failure, bind};
 
 pub const VOTERS: &str = "controller.quorum.voters";
+const SECRET_FILE: &str = "peer.secret.file";
 
 /// The nodes of a cluster, and which of them this one is.
 #[derive(Clone, Debug)]
 pub struct PeerList {
     peers: Vec<Peer>,
     own: Peer,
+    /// Where this node listens: its controller listener, or else its address in the list.
+    listener: HostPort,
     secrets: Secrets,
 }
 
@@ -38,11 +43,17 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// What a file has: two lines of text are two secrets, anything else is one.
+    /// What a file has: two lines of text are two secrets, anything else is one. A byte-order mark
+    /// stays part of the first, as nodes of earlier releases expect it; the handshake ignores it.
     fn of(file: &[u8]) -> Self {
         let whole = file.trim_ascii();
         let lines = whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-        let is_text = |line: &[u8]| line.iter().all(|byte| matches!(byte, b' '..=b'~'));
+        let is_text = |line: &[u8]| {
+            let line = line
+                .strip_prefix(ClusterConfig::BYTE_ORDER_MARK)
+                .unwrap_or(line);
+            line.iter().all(|byte| matches!(byte, b' '..=b'~'))
+        };
         match lines.collect::<Vec<_>>()[..] {
             [own, other] if is_text(own) && is_text(other) => Self {
                 own: own.to_vec(),
@@ -73,8 +84,41 @@ pub fn resolve(
     (node, is_new): (Option<NodeId>, bool),
     notes: &mut Vec<String>,
 ) -> Result<Option<PeerList>, Failure> {
+    let data = if is_new { Data::New } else { Data::Other };
+    resolve_for(options, broker, (node, data), notes)
+}
+
+/// What the data directory holds at the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Data {
+    New,
+    /// It was created for a node of a cluster.
+    OfCluster,
+    /// It may be a single node's. Earlier releases ran such a node alone if its voters had no
+    /// secret, so it still takes a secret to make it part of a cluster.
+    Other,
+}
+
+/// As `resolve`, with all that is known of the data directory.
+pub(super) fn resolve_for(
+    options: &Serve,
+    broker: &BrokerConfig,
+    (node, data): (Option<NodeId>, Data),
+    notes: &mut Vec<String>,
+) -> Result<Option<PeerList>, Failure> {
+    let (is_new, is_flag) = (data == Data::New, options.peers.is_some());
+    let read = |list: &str| {
+        let may_lack_secret = !is_flag && data != Data::Other;
+        let list = PeerList::read(list, broker, node, may_lack_secret)?;
+        // The flag overrides the file, and with it the file's controller listener.
+        Ok(if is_flag {
+            list
+        } else {
+            list.on_controller_listener(broker)
+        })
+    };
     let Some(list) = broker.given(VOTERS).map(str::trim) else {
-        return match of_servers(broker, node) {
+        return match of_servers(broker, node, read) {
             // Beside others with such a file it would found a cluster of its own.
             Err(why) if is_new => Err(Failure::config(why)),
             Err(why) => {
@@ -87,11 +131,11 @@ pub fn resolve(
             }
         };
     };
-    let (is_flag, secret) = (options.peers.is_some(), broker.given("peer.secret.file"));
+    let secret = broker.given(SECRET_FILE);
     if !is_flag && !list.contains(',') {
         return Ok(None);
     }
-    match PeerList::read(list, secret, node) {
+    match read(list) {
         Ok(list) => Ok(Some(list)),
         Err(why) if is_flag => Err(Failure::usage(format!("--peers: {why}"))),
         // Beside others with such a file it would found a cluster of its own.
@@ -106,10 +150,12 @@ pub fn resolve(
 }
 
 /// The same from Kafka's newer list, which has no numbers.
-fn of_servers(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<PeerList>, String> {
-    let secret = broker.given("peer.secret.file");
-    let list = bootstrap::voters(broker, node)?;
-    let read = list.map(|list| PeerList::read(&list, secret, node));
+fn of_servers(
+    broker: &BrokerConfig,
+    node: Option<NodeId>,
+    read: impl Fn(&str) -> Result<PeerList, String>,
+) -> Result<Option<PeerList>, String> {
+    let read = bootstrap::voters(broker, node)?.map(|list| read(&list));
     let read = read.transpose();
     read.map_err(|why| format!("{}: {why}", bootstrap::KEY))
 }
@@ -120,16 +166,44 @@ impl PeerList {
         self.peers.len()
     }
 
-    fn read(list: &str, secret_file: Option<&str>, node: Option<NodeId>) -> Result<Self, String> {
+    fn read(
+        list: &str,
+        broker: &BrokerConfig,
+        node: Option<NodeId>,
+        may_lack_secret: bool,
+    ) -> Result<Self, String> {
         let peers = read(list)?;
         twice::check(&peers)?;
         let own = own(&peers, node)?.clone();
-        let secrets = secrets(secret_file, &peers)?;
+        let secrets = match may_lack_secret && needs_no_secret(broker) {
+            true => Secrets::default(),
+            false => secrets(broker.given(SECRET_FILE), &peers)?,
+        };
+        let (host, port) = (own.host.clone(), own.port);
         Ok(Self {
             peers,
             own,
+            listener: HostPort { host, port },
             secrets,
         })
+    }
+
+    /// Listens where the controller listener says, if there is one.
+    fn on_controller_listener(mut self, broker: &BrokerConfig) -> Self {
+        if let Some(listener) = controller_listener::choose(broker, self.own.port) {
+            self.listener.port = listener.port;
+            // Nodes on loopback need no secret, so their port must not be opened to the network.
+            let is_private = self.secrets.own.is_empty() && !self.is_unprotected();
+            if !is_private || is_loopback(&listener.host) {
+                self.listener.host = listener.host;
+            }
+        }
+        self
+    }
+
+    /// True if the nodes connect over a network without a secret.
+    pub(super) fn is_unprotected(&self) -> bool {
+        self.secrets.own.is_empty() && !are_on_loopback(&self.peers)
     }
 
     /// The number of this node.
@@ -137,17 +211,29 @@ impl PeerList {
         self.own.node
     }
 
-    /// Where the others find this node.
+    /// Where this node listens for the others.
     pub(super) fn own_address(&self) -> HostPort {
-        let (host, port) = (self.own.host.clone(), self.own.port);
-        HostPort { host, port }
+        self.listener.clone()
     }
 
-    /// Binds this node's own place in the list.
+    /// Binds the port for the other nodes.
     pub fn bind(&self, cores: usize) -> Result<Peers, Failure> {
-        let addresses = self.own_address().resolve_own("--peers")?;
-        let listeners = bind::patiently(|| Listeners::bind(&addresses, cores));
+        let addresses = self.listener.resolve_own("--peers")?;
+        // As in Kafka, a wildcard covers IPv6 too where the machine has it: the voters' names may
+        // resolve to nothing else.
+        let both_families = [SocketAddr::from((
+            Ipv6Addr::UNSPECIFIED,
+            self.listener.port,
+        ))];
+        let listeners = bind::patiently(|| match self.listener.concrete_host() {
+            Some(_) => Listeners::bind(&addresses, cores),
+            None => Listeners::bind(&both_families, cores)
+                .or_else(|_| Listeners::bind(&addresses, cores)),
+        });
         let listeners = listeners.map_err(|error| {
+            if (&self.listener.host, self.listener.port) != (&self.own.host, self.own.port) {
+                return bind::unavailable(&error, "the controller listener in listeners");
+            }
             let mut failure = bind::unavailable(&error, "--peers");
             // Without --node-id the data directory says which of the list this node is.
             if error.error.kind() == ErrorKind::AddrNotAvailable {
@@ -231,16 +317,12 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
         let read = std::fs::read(file);
         let secret = read.map_err(|error| format!("peer.secret.file {file}: {error}"))?;
         let secrets = Secrets::of(&secret);
-        return match secrets.own.is_empty() {
+        return match secrets.own.is_empty() || secrets.own == ClusterConfig::BYTE_ORDER_MARK {
             true => Err(format!("peer.secret.file {file} is empty")),
             false => Ok(secrets),
         };
     }
-    let is_local = |peer: &Peer| {
-        let address = peer.host.parse::<IpAddr>();
-        peer.host == "localhost" || address.is_ok_and(|address| address.is_loopback())
-    };
-    match peers.iter().all(is_local) {
+    match are_on_loopback(peers) {
         true => Ok(Secrets::default()),
         false => Err(
             "nodes on several machines need a secret, the same on all, as anybody could write into \
@@ -248,6 +330,19 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
                 .to_owned(),
         ),
     }
+}
+
+/// True if a configuration names no secret, and declares that Kafka would not authenticate nodes.
+pub(super) fn needs_no_secret(broker: &BrokerConfig) -> bool {
+    broker.given(SECRET_FILE).is_none() && controller_listener::is_all_plaintext(broker)
+}
+
+fn are_on_loopback(peers: &[Peer]) -> bool {
+    peers.iter().all(|peer| is_loopback(&peer.host))
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 impl Peers {
@@ -268,7 +363,7 @@ impl Peers {
         let journals = manifest.shards.iter().map(|place| place.incarnation);
         ClusterConfig {
             peers: self.list.peers.clone(),
-            port: self.list.own.port,
+            port: self.list.listener.port,
             process: Uuid::new_v4().as_u128() as u64,
             listeners: listeners.collect(),
             journals: journals.collect(),
@@ -340,6 +435,8 @@ mod tests {
             let both = (one.clone(), Some(two.clone()));
             assert_eq!(secrets(file.as_bytes()), both, "{file:?}");
         }
+        let marked = ("\u{feff}one".as_bytes().to_vec(), Some(two));
+        assert_eq!(secrets("\u{feff}one\r\ntwo\r\n".as_bytes()), marked);
         for whole in [&b"\x01\n\xff"[..], b"a\nb\nc"] {
             assert_eq!(secrets(whole), (whole.to_vec(), None));
         }

@@ -62,7 +62,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
         cores,
         segment_bytes: settings.segment_bytes,
     };
-    let data_dir = DataDir::open(&settings.directories, new)?;
+    let data_dir = DataDir::open_for(&settings.directories, new, peers.is_some())?;
     let serve = || {
         let storage = requirements::check_data_dirs(
             &settings.directories,
@@ -70,6 +70,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
             data_dir.manifest.free_bytes_min(),
         )?;
         bind::warn_if_open(&listeners);
+        bind::warn_if_no_secret(settings.peers.as_ref());
         let plan = Plan {
             options,
             settings: &settings,

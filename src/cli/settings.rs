@@ -1,6 +1,6 @@
 //! What `serve` runs with: flags over the file over defaults.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::admin::replicas::replicate;
 use crate::admin::{BrokerConfig, ListenAt};
@@ -17,7 +17,11 @@ use super::driver::DriverChoice;
 use super::listen::HostPort;
 use super::listeners;
 use super::paths;
-use super::peers::{self, PeerList};
+use super::peers::topology::{self, Topology};
+use super::peers::{self, Data, PeerList};
+
+/// The variable by which the image names its volume. Any `log.dirs` or `log.dir` overrides it.
+const DEFAULT_DATA_DIR: &str = "THALWEG_DEFAULT_DATA_DIR";
 
 /// Everything that was decided before the machine was asked.
 #[derive(Clone, Debug)]
@@ -51,12 +55,22 @@ pub struct Settings {
 impl Settings {
     /// Reads the file, if one is named, and puts the flags over it.
     pub fn resolve(options: &Serve) -> Result<Self, Failure> {
+        // What is not text is no configuration of ours.
+        let variables = std::env::vars_os().filter(|_| options.config_from_env);
+        let variables = variables.filter_map(|(name, value)| {
+            let name = name.into_string().ok()?;
+            Some((name, value.into_string().ok()?))
+        });
+        Self::resolve_with(options, &variables.collect::<Vec<_>>())
+    }
+
+    fn resolve_with(options: &Serve, variables: &[(String, String)]) -> Result<Self, Failure> {
         let mut broker = BrokerConfig::default();
         let Environment {
             mut notes,
             mut positions,
             cluster_id,
-        } = read(options, &mut broker)?;
+        } = read(options, variables, &mut broker)?;
         notes.extend(put_flags(options, &mut broker, &mut positions)?);
         if options.dev {
             be_small(&mut broker)?;
@@ -65,18 +79,18 @@ impl Settings {
             environment::listen_everywhere(&mut broker)?;
         }
         check_pairs(&broker, &positions)?;
-        let listeners = listeners::resolve(&broker, &positions)?;
+        let listeners = client_listeners(&broker, &positions)?;
         let replaced = options.listen.is_some();
         notes.extend(listeners::check_keys(&broker, &positions, replaced)?);
         let node = positions.tell(&["node.id", "broker.id"], node(&broker))?;
         let directories = positions.tell(&["log.dirs", "log.dir"], directories(&broker))?;
-        let is_new = !data_dir::is_one(&directories[0]);
         let node = node.or_else(|| data_dir::node(&directories[0]));
-        let peers = peers::resolve(options, &broker, (node, is_new), &mut notes);
-        let peers = match options.peers {
-            Some(_) => peers?,
-            None => positions.tell(&[peers::VOTERS, peers::bootstrap::KEY], peers)?,
+        let sources = Sources {
+            options,
+            variables,
+            positions: &positions,
         };
+        let peers = sources.peers(&broker, node, &directories[0], &mut notes)?;
         be_one_of(
             &mut broker,
             peers.as_ref().map_or(1, PeerList::count),
@@ -106,6 +120,68 @@ impl Settings {
             broker,
             notes,
         })
+    }
+}
+
+/// A separate controller has no listener for clients, but adding one is not the remedy.
+fn client_listeners(
+    broker: &BrokerConfig,
+    positions: &KeyPositions,
+) -> Result<Vec<ListenAt>, Failure> {
+    listeners::resolve(broker, positions).or_else(|failure| {
+        match topology::separate_controller(broker) {
+            Some(why) => positions.tell(&[topology::ROLES], Err(Failure::config(why))),
+            None => Err(failure),
+        }
+    })
+}
+
+/// Where the configuration came from.
+struct Sources<'a> {
+    options: &'a Serve,
+    variables: &'a [(String, String)],
+    positions: &'a KeyPositions,
+}
+
+impl Sources<'_> {
+    /// The nodes of the cluster. None: this node is alone, as its configuration describes or as it
+    /// was before.
+    fn peers(
+        &self,
+        broker: &BrokerConfig,
+        node: Option<NodeId>,
+        directory: &Path,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<PeerList>, Failure> {
+        let data = match data_dir::is_one(directory) {
+            false => Data::New,
+            true if data_dir::was_created_with_peers(directory) => Data::OfCluster,
+            true => Data::Other,
+        };
+        let noted = notes.len();
+        let peers = peers::resolve_for(self.options, broker, (node, data), notes);
+        if self.options.peers.is_some() || matches!(peers, Ok(Some(_))) {
+            return peers;
+        }
+        let mut overrides = self.options.overrides.iter();
+        let topology = Topology {
+            broker,
+            bitnami: &environment::bitnami(self.variables),
+            has_zookeeper: self.positions.has(topology::ZOOKEEPER)
+                || overrides.any(|(key, _)| key == topology::ZOOKEEPER),
+        };
+        match topology.why_not_alone() {
+            Some(why) if data == Data::New => {
+                let refusal = Failure::config(why.refusal());
+                return self.positions.tell(&[why.key], Err(refusal));
+            }
+            Some(why) if notes.len() == noted => {
+                notes.push(format!("{}; this node stays alone, as it was", why.reason));
+            }
+            Some(_) | None => {}
+        }
+        self.positions
+            .tell(&[peers::VOTERS, peers::bootstrap::KEY], peers)
     }
 }
 
@@ -155,7 +231,11 @@ fn be_one_of(
 }
 
 /// The file, if one is named, and the environment over it, if it is asked for.
-fn read(options: &Serve, broker: &mut BrokerConfig) -> Result<Environment, Failure> {
+fn read(
+    options: &Serve,
+    variables: &[(String, String)],
+    broker: &mut BrokerConfig,
+) -> Result<Environment, Failure> {
     let (mut notes, mut positions) = match &options.config {
         Some(path) => config_file::read(path, options.strict_config, broker)?,
         None => (Vec::new(), KeyPositions::default()),
@@ -167,13 +247,11 @@ fn read(options: &Serve, broker: &mut BrokerConfig) -> Result<Environment, Failu
             cluster_id: None,
         });
     }
-    // What is not text is no configuration of ours.
-    let variables = std::env::vars_os();
-    let variables = variables.filter_map(|(name, value)| {
-        let name = name.into_string().ok()?;
-        Some((name, value.into_string().ok()?))
-    });
-    let found = environment::read(variables, broker)?;
+    let default = variables.iter().find(|(name, _)| name == DEFAULT_DATA_DIR);
+    if let Some((_, default)) = default.filter(|(_, value)| !value.is_empty()) {
+        notes.extend(apply_default_directory(default, broker)?);
+    }
+    let found = environment::read(variables.iter().cloned(), broker)?;
     notes.extend(found.notes);
     positions.cover(found.positions);
     Ok(Environment {
@@ -181,6 +259,29 @@ fn read(options: &Serve, broker: &mut BrokerConfig) -> Result<Environment, Failu
         positions,
         ..found
     })
+}
+
+/// Uses the image's volume if the file names no directory. Returns a note if it is used although
+/// the file names one: earlier images overrode the file, and their data must not be left behind.
+fn apply_default_directory(
+    default: &str,
+    broker: &mut BrokerConfig,
+) -> Result<Option<String>, Failure> {
+    let named = broker.given("log.dirs").or(broker.given("log.dir"));
+    let has_data = || directories(broker).is_ok_and(|all| data_dir::is_one(&all[0]));
+    let (key, note) = match named {
+        None => ("log.dir", None),
+        Some(named) if data_dir::is_one(Path::new(default)) && !has_data() => {
+            let note = format!(
+                "{default} holds data and {named} does not, so the file's directory is not used; \
+                 set KAFKA_LOG_DIRS to choose"
+            );
+            ("log.dirs", Some(note))
+        }
+        Some(_) => return Ok(None),
+    };
+    config_file::set(broker, key, default).map_err(Failure::config)?;
+    Ok(note)
 }
 
 /// Sets what the user has not set as a developer's machine needs it.
@@ -326,175 +427,5 @@ fn directories(broker: &BrokerConfig) -> Result<Vec<PathBuf>, Failure> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::MINIMUM;
-
-    fn resolved(overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
-        resolved_with(&[], overrides)
-    }
-
-    fn resolved_with(flags: &[&str], overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
-        use clap::Parser;
-        let mut words = vec!["thalweg".to_owned(), "serve".to_owned()];
-        words.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        for (key, value) in overrides {
-            words.extend(["--override".to_owned(), format!("{key}={value}")]);
-        }
-        let arguments = super::super::arguments::Arguments::parse_from(words);
-        let super::super::arguments::Command::Serve(options) = arguments.command else {
-            panic!("not serve");
-        };
-        Settings::resolve(&options)
-    }
-
-    #[test]
-    fn a_developers_groups_wait_for_nobody_unless_they_are_told_to() {
-        let delay = "group.initial.rebalance.delay.ms";
-        let check = |flags: &[&str], overrides: &[(&str, &str)]| {
-            let settings = resolved_with(flags, overrides).expect("settings");
-            (settings.broker.number(delay), settings.allow_buffered)
-        };
-
-        assert_eq!(check(&[], &[]), (Some(3_000), false));
-        assert_eq!(check(&["--dev"], &[]), (Some(0), true));
-        assert_eq!(check(&["--dev"], &[(delay, "50")]), (Some(50), true));
-    }
-
-    #[test]
-    fn three_nodes_keep_three_copies_and_wait_for_two() {
-        let check = |count: u16, more: &[(&str, &str)]| {
-            let list: Vec<String> = (1..=count)
-                .map(|it| format!("{it}@localhost:{it}"))
-                .collect();
-            let list = list.join(",");
-            let voters = [("controller.quorum.voters", &*list), ("node.id", "1")];
-            let settings = resolved(&[&voters, more].concat()).expect("settings");
-            let number = |name| settings.broker.number(name).unwrap_or(1);
-            (
-                number("default.replication.factor"),
-                number(MINIMUM),
-                settings.notes.len(),
-            )
-        };
-
-        assert_eq!(check(1, &[]), (1, 1, 0));
-        assert_eq!(check(1, &[("default.replication.factor", "3")]), (3, 1, 1));
-        assert_eq!(check(2, &[]), (2, 1, 0));
-        assert_eq!(check(3, &[]), (3, 2, 0));
-        assert_eq!(check(3, &[(MINIMUM, "1")]), (3, 1, 0));
-        let peers = "localhost:1,localhost:2,localhost:3";
-        let flags = ["--node-id", "1", "--peers", peers];
-        assert!(resolved_with(&flags, &[("listener.layout", "core")]).is_ok());
-        assert!(resolved_with(&flags, &[("listener.layout", "ports")]).is_err());
-    }
-
-    #[test]
-    fn the_voters_of_a_file_for_kafka_make_a_cluster_where_that_is_meant() {
-        let local = "1@localhost:9093,2@localhost:9094";
-        let remote = "1@one:9093,2@two:9093";
-        let check = |voters, more: &[(&str, &str)]| {
-            let voters = [("controller.quorum.voters", voters), ("node.id", "2")];
-            let settings = resolved(&[&voters, more].concat());
-            settings.map(|settings| (settings.peers.is_some(), settings.notes.len()))
-        };
-
-        assert_eq!(check(local, &[]).ok(), Some((true, 0)));
-        assert_eq!(check("1@localhost:9093", &[]).ok(), Some((false, 0)));
-        // Three such files would make three clusters.
-        let refused = check(remote, &[]).expect_err("there is no secret");
-        assert!(refused.message.contains("peer.secret.file"), "{refused:?}");
-        assert!(check("1@one:9093,3@two:9093", &[]).is_err());
-        assert!(check(remote, &[("peer.secret.file", "/no/such")]).is_err());
-        let flags = ["--node-id", "2", "--peers", remote];
-        assert!(resolved_with(&flags, &[]).is_err());
-    }
-
-    #[test]
-    fn kafkas_newer_files_make_a_cluster_or_say_what_they_lack_and_found_none_alone() {
-        let check = |servers: &str, node: &str| {
-            let settings = resolved(&[
-                ("controller.quorum.bootstrap.servers", servers),
-                ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9094"),
-                ("controller.listener.names", "CONTROLLER"),
-                ("node.id", node),
-            ]);
-            let peers = settings.map(|settings| settings.peers.map_or(1, |list| list.count()));
-            peers.map_err(|failure| (failure.code, failure.message))
-        };
-
-        assert_eq!(
-            check("localhost:9093,localhost:9094,localhost:9095", "2"),
-            Ok(3)
-        );
-        assert_eq!(check("localhost:9094", "1"), Ok(1));
-        let (code, words) = check("localhost:9093", "2").expect_err("it leaves this node out");
-        assert_eq!(code, 78);
-        assert!(words.contains("name all nodes in it"), "{words}");
-        let (_, words) = check("localhost:9094,192.0.2.1:9094", "1").expect_err("no secret");
-        assert!(words.contains("--peer-secret-file"), "{words}");
-    }
-
-    #[test]
-    fn settings_that_can_not_be_are_refused_with_what_would_be_right() {
-        let words =
-            |overrides: &[(&str, &str)]| resolved(overrides).expect_err("a refusal").message;
-
-        assert!(words(&[("node.id", "3"), ("broker.id", "4")]).contains("must be equal"));
-        assert!(words(&[("broker.id", "65536")]).contains("from 0 to"));
-        assert!(words(&[("group.min.session.timeout.ms", "2000000")]).contains("must not be"));
-        assert!(words(&[("log.dirs", " , ")]).contains("no directory"));
-        assert!(words(&[("log.dirs", "/a, /b,/a")]).contains("names /a twice"));
-        assert!(words(&[("log.dirs", "$HOME/a")]).contains("only a shell"));
-        assert!(words(&[("no.such.key", "1")]).contains("unknown key 'no.such.key'"));
-        assert!(words(&[("log.dirz", "1")]).contains("did you mean"));
-    }
-
-    #[test]
-    fn an_address_or_directory_that_can_not_be_is_told_with_its_place_in_the_file() {
-        let name = format!("thalweg-settings-{}.properties", std::process::id());
-        let file = std::env::temp_dir().join(name);
-        let flags = ["--config", file.to_str().expect("a name")];
-        for (text, words) in [
-            ("\nlisteners=nowhere\n", "HOST:PORT"),
-            ("\nlog.dirs=,\n", "no directory"),
-            ("\nmetrics=9644\n", "HOST:PORT"),
-        ] {
-            std::fs::write(&file, text).expect("a file");
-
-            let failure = resolved_with(&flags, &[]).expect_err(text);
-
-            assert_eq!(failure.code, 78, "{}", failure.message);
-            assert!(
-                failure.message.contains(".properties:2:1: "),
-                "{}",
-                failure.message
-            );
-            assert!(failure.message.contains(words), "{}", failure.message);
-        }
-        std::fs::write(&file, "listeners=nowhere\n").expect("a file");
-        let flag = [flags[0], flags[1], "--listen", "alsonowhere"];
-        let failure = resolved_with(&flag, &[]).expect_err("a wrong flag");
-        assert!(
-            !failure.message.contains(".properties"),
-            "{}",
-            failure.message
-        );
-        std::fs::remove_file(&file).expect("ours");
-    }
-
-    #[test]
-    fn directories_come_from_log_dirs_before_log_dir() {
-        let check = |overrides: &[(&str, &str)]| resolved(overrides).expect("some").directories;
-
-        assert_eq!(check(&[]), [PathBuf::from("./thalweg-data")]);
-        assert_eq!(check(&[("log.dir", "/a")]), [PathBuf::from("/a")]);
-        let both = [("log.dir", "/a"), ("log.dirs", "/b, /c")];
-        assert_eq!(check(&both), [PathBuf::from("/b"), PathBuf::from("/c")]);
-        let home = std::env::home_dir().expect("every user has one");
-        assert_eq!(
-            check(&[("log.dirs", "/b, ~/c")]),
-            [PathBuf::from("/b"), home.join("c")]
-        );
-    }
-}
+#[path = "settings_tests.rs"]
+mod tests;

@@ -73,6 +73,18 @@ pub fn read(
     Ok(found)
 }
 
+/// The keys and values of the variables of Bitnami's image, `KAFKA_CFG_*`. They are not applied.
+pub(in crate::cli) fn bitnami(variables: &[(String, String)]) -> BTreeMap<String, String> {
+    let set_ones = variables
+        .iter()
+        .filter(|(_, value)| !value.trim().is_empty());
+    let keys = set_ones.filter_map(|(name, value)| {
+        let key = key_of(name)?.strip_prefix("cfg.")?.to_owned();
+        Some((key, value.clone()))
+    });
+    keys.collect()
+}
+
 /// Sets `listeners`, unless it is set already. As in Apache's image, they have the ports that
 /// clients are told, on every address of the container.
 pub fn listen_everywhere(config: &mut BrokerConfig) -> Result<(), Failure> {

@@ -55,6 +55,11 @@ impl KeyPositions {
         self.0.remove(&*kafkas(key));
     }
 
+    /// True if the file or a variable sets this key, even one that has no meaning here.
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
     /// As `forget`, for all that was read after this.
     pub fn cover(&mut self, later: KeyPositions) {
         self.0.extend(later.0);

@@ -7,10 +7,13 @@
 use std::net::UdpSocket;
 
 use crate::admin::BrokerConfig;
-use crate::admin::listener_key::{is_for_controllers, split_listener};
+use crate::admin::listeners::{ADVERTISED, LISTENERS};
 use crate::base::NodeId;
 use crate::cli::listen::HostPort;
 use crate::runtime::real::resolve;
+
+use super::controller_listener;
+use super::topology::{ROLES, has_role};
 
 pub const KEY: &str = "controller.quorum.bootstrap.servers";
 
@@ -36,11 +39,14 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
         return Ok(None);
     };
     let servers: Vec<&str> = list.split(',').map(str::trim).collect();
-    let ports = controller_ports(broker);
+    let listeners = controller_listener::addresses(broker, LISTENERS);
+    let ports: Vec<u16> = listeners.iter().map(|listener| listener.port).collect();
+    // Behind a published port, only the advertised address shows which entry is this node.
+    let advertised = controller_listener::addresses(broker, ADVERTISED);
     let is_own = |server: &&str| {
         let own = HostPort::read(server).map_err(|why| format!("{server}: {why}"))?;
         let is_port = ports.is_empty() || ports.contains(&own.port);
-        Ok::<bool, String>(is_port && is_here(&own.host))
+        Ok::<bool, String>(advertised.contains(&own) || is_port && is_here(&own.host))
     };
     let own: Vec<bool> = servers.iter().map(is_own).collect::<Result<_, _>>()?;
     let Some(place) = place(&own, node) else {
@@ -80,8 +86,7 @@ pub fn note(broker: &BrokerConfig) -> Option<String> {
 }
 
 fn is_controller(broker: &BrokerConfig) -> bool {
-    let roles = broker.value_of("process.roles").unwrap_or_default();
-    roles.split(',').any(|role| role.trim() == "controller")
+    has_role(broker.value_of(ROLES).unwrap_or_default(), "controller")
 }
 
 /// Which of the list this node is. Where several could be, as on one machine without listeners for
@@ -94,15 +99,6 @@ fn place(own: &[bool], node: Option<NodeId>) -> Option<usize> {
     }
     let counted = usize::from(node?.0).checked_sub(1)?;
     (own.get(counted) == Some(&true)).then_some(counted)
-}
-
-/// Ports where Kafka's controller would listen on this node.
-fn controller_ports(broker: &BrokerConfig) -> Vec<u16> {
-    let all = broker.given("listeners").unwrap_or_default();
-    let all = all.split(',').map(|one| split_listener(one.trim()));
-    let own = all.filter(|(name, _)| name.is_some_and(|name| is_for_controllers(name, broker)));
-    let ports = own.filter_map(|(_, address)| address.rsplit_once(':')?.1.parse().ok());
-    ports.collect()
 }
 
 /// True if this machine has an address of that name.

@@ -31,3 +31,8 @@ pub struct Peer {
     pub host: String,
     pub port: u16,
 }
+
+impl ClusterConfig {
+    /// Some editors put it at the start of a file. Secrets that differ only by it are the same.
+    pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+}

@@ -31,6 +31,9 @@ pub struct Manifest {
     /// What `thalweg cluster recover` has ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// The directory was created for a node of a cluster. Releases up to 0.2.0 did not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub created_with_peers: bool,
     /// The size of its segment files. Directories that do not say so have the usual one.
     #[serde(default = "usual_segment", skip_serializing_if = "is_usual_segment")]
     pub segment_bytes: u64,
@@ -99,6 +102,7 @@ impl Manifest {
             node,
             clock_accepted: None,
             recovery: None,
+            created_with_peers: false,
             segment_bytes: usual_segment(),
             shards: Vec::new(),
         };

@@ -1,0 +1,41 @@
+//! Kafka's controller listener: where a node accepts connections from other nodes. The voters may
+//! name another address, such as a published port or a Kubernetes Service.
+
+use crate::admin::BrokerConfig;
+use crate::admin::listener_key::{is_for_controllers, split_listener};
+use crate::admin::listeners::{LISTENERS, MAP, is_plaintext, read_address};
+use crate::cli::listen::HostPort;
+
+/// The addresses of the controller listeners in `listeners` or `advertised.listeners`.
+pub fn addresses(broker: &BrokerConfig, key: &str) -> Vec<HostPort> {
+    let own = named(broker, key).filter(|(name, _)| is_for_controllers(name, broker));
+    let addresses = own.filter_map(|(_, address)| read_address(address).ok());
+    addresses.filter(|address| address.port != 0).collect()
+}
+
+/// The controller listener to bind. Of several, the one with the port that the voters name.
+pub fn choose(broker: &BrokerConfig, voter_port: u16) -> Option<HostPort> {
+    let all = addresses(broker, LISTENERS);
+    let same_port = all.iter().find(|address| address.port == voter_port);
+    same_port.or(all.first()).cloned()
+}
+
+/// True if there is a controller listener, and it and all other listeners are PLAINTEXT. Kafka then
+/// authenticates no node, so the operator has already chosen to trust the network.
+pub fn is_all_plaintext(broker: &BrokerConfig) -> bool {
+    let map = broker.given(MAP);
+    let is_plain = |(name, _): (&str, &str)| {
+        // Without a map Kafka takes a controller listener for PLAINTEXT, unless it has the name of
+        // another protocol.
+        let has_default = map.is_none() && is_for_controllers(name, broker);
+        is_plaintext(name, map.unwrap_or_default()).unwrap_or(has_default)
+    };
+    !addresses(broker, LISTENERS).is_empty() && named(broker, LISTENERS).all(is_plain)
+}
+
+/// Name and address of each listener that has a name.
+fn named<'a>(broker: &'a BrokerConfig, key: &str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let all = broker.given(key).unwrap_or_default().split(',');
+    let all = all.map(|one| split_listener(one.trim()));
+    all.filter_map(|(name, address)| Some((name?, address)))
+}

@@ -1,0 +1,197 @@
+//! Published Kafka configurations form the cluster that they describe, or are refused.
+//!
+//! Nothing here connects. Each voter has a port of its own, so that no name is looked up.
+
+use std::fs;
+
+use super::*;
+use crate::cli::data_dir::{DataDir, Wanted};
+
+/// Apache Kafka's example for combined mode.
+const COMBINED: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller \
+    CONTROLLER_QUORUM_VOTERS=1@kafka-1:9091,2@kafka-2:9093,3@kafka-3:9095 \
+    CONTROLLER_LISTENER_NAMES=CONTROLLER LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093";
+const ZOOKEEPER: &str = "ZOOKEEPER_CONNECT=zookeeper:2181 OFFSETS_TOPIC_REPLICATION_FACTOR=1";
+
+/// A folder that is removed with this value.
+struct Scratch(PathBuf);
+
+impl Scratch {
+    fn new(name: &str) -> Self {
+        let name = format!("thalweg-published-{name}-{}", std::process::id());
+        Self(std::env::temp_dir().join(name))
+    }
+
+    /// Creates a data directory of node 2.
+    fn data(&self, name: &str, has_peers: bool) -> String {
+        let wanted = Wanted {
+            node: Some(NodeId(2)),
+            cluster_id: None,
+            shards: None,
+            cores: 1,
+            segment_bytes: SMALL_SEGMENT_BYTES,
+        };
+        let paths = [self.0.join(name)];
+        DataDir::open_for(&paths, wanted, has_peers).expect("a data directory");
+        paths[0].display().to_string()
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).expect("it was created");
+    }
+}
+
+/// Variables are written without `KAFKA_`. The last value of each counts.
+fn start_with(flags: &[&str], default: &str, variables: &str) -> Result<Settings, Failure> {
+    let variables = variables.split_whitespace().map(|variable| {
+        let (name, value) = variable.split_once('=').expect("NAME=VALUE");
+        (format!("KAFKA_{name}"), value.to_owned())
+    });
+    let default = (DEFAULT_DATA_DIR.to_owned(), default.to_owned());
+    let variables: Vec<_> = variables.chain([default]).collect();
+    let flags = [&["--config-from-env"], flags].concat();
+    Settings::resolve_with(&options(&flags, &[]), &variables)
+}
+
+fn start(variables: &str) -> Result<Settings, Failure> {
+    start_with(&[], "/no/such/data", variables)
+}
+
+#[track_caller]
+fn check_refused(variables: &str, words: &str) {
+    let failure = start(variables).expect_err(variables);
+    assert_eq!(failure.code, 78, "{}", failure.message);
+    assert!(failure.message.contains(words), "{}", failure.message);
+}
+
+/// Where the node listens for the others, and whether it warns that it has no secret.
+#[track_caller]
+fn peer_port(variables: &str) -> (String, bool) {
+    let peers = start(variables).expect(variables).peers.expect("a cluster");
+    let HostPort { host, port } = peers.own_address();
+    (format!("{host}:{port}"), peers.is_unprotected())
+}
+
+#[test]
+fn brokers_of_separate_controllers_and_those_controllers_are_refused_with_the_reason() {
+    let broker = "NODE_ID=4 PROCESS_ROLES=broker LISTENERS=PLAINTEXT://:9092";
+    for list in [
+        "VOTERS=1@controller:9093",
+        "VOTERS=1@a:1,2@b:2,3@c:3",
+        "BOOTSTRAP_SERVERS=controller:9093",
+    ] {
+        let variables = format!("{broker} CONTROLLER_QUORUM_{list}");
+        check_refused(&variables, "separate controllers");
+    }
+    let controller = format!("{COMBINED} PROCESS_ROLES=controller LISTENERS=CONTROLLER://:9093");
+    check_refused(&controller, "separate controllers");
+    let other_voter = format!("{COMBINED} CONTROLLER_QUORUM_VOTERS=1@kafka-1:9093");
+    check_refused(&other_voter, "the only voter is 1@kafka-1:9093");
+}
+
+#[test]
+fn a_zookeeper_configuration_starts_only_if_it_describes_a_single_broker() {
+    for more in [
+        "BROKER_ID=2",
+        "DEFAULT_REPLICATION_FACTOR=2",
+        "MIN_INSYNC_REPLICAS=2",
+        "OFFSETS_TOPIC_REPLICATION_FACTOR=3",
+    ] {
+        check_refused(&format!("{ZOOKEEPER} {more}"), "through ZooKeeper");
+    }
+    check_refused("ZOOKEEPER_CONNECT=zookeeper:2181", "3 by default");
+
+    let single = start(&format!("{ZOOKEEPER} BROKER_ID=1")).expect("a single broker");
+    assert!(single.peers.is_none());
+}
+
+#[test]
+fn bitnamis_variables_start_a_node_only_if_they_describe_a_single_one() {
+    let voters = "CFG_NODE_ID=0 CFG_CONTROLLER_QUORUM_VOTERS=0@kafka-0:9093";
+
+    assert!(start(voters).expect("a single node").peers.is_none());
+    check_refused(&format!("{voters},1@kafka-1:9093"), "name them KAFKA_*");
+    check_refused(&format!("{voters} CFG_PROCESS_ROLES=broker"), "separate");
+    check_refused("CFG_ZOOKEEPER_CONNECT=z:2181 BROKER_ID=2", "ZooKeeper");
+}
+
+#[test]
+fn nodes_need_no_secret_only_if_all_listeners_are_declared_plaintext() {
+    let map = |pairs: &str| format!("{COMBINED} LISTENER_SECURITY_PROTOCOL_MAP={pairs}");
+
+    assert!(peer_port(COMBINED).1);
+    assert!(peer_port(&map("CONTROLLER:PLAINTEXT,UNUSED:SSL")).1);
+    for variables in [
+        map("CONTROLLER:SSL"),
+        map("CONTROLLER:SASL_PLAINTEXT"),
+        map("PLAINTEXT:PLAINTEXT"),
+        format!("{COMBINED} LISTENERS=PLAINTEXT://:9092"),
+        format!("{COMBINED} LISTENERS=PLAINTEXT://:9092,SSL://:9093 CONTROLLER_LISTENER_NAMES=SSL"),
+    ] {
+        check_refused(&variables, "need a secret");
+    }
+    check_refused(&format!("{COMBINED} PEER_SECRET_FILE=/no/such"), "/no/such");
+    let flag = start_with(&["--peers", "a:1,b:2"], "/no/such/data", COMBINED);
+    assert!(flag.is_err_and(|failure| failure.message.contains("need a secret")));
+}
+
+#[test]
+fn a_node_listens_on_its_controller_listener() {
+    let listen = |more: &str, at: &str| {
+        peer_port(&format!(
+            "{COMBINED} {more} LISTENERS=PLAINTEXT://:9092,CONTROLLER://{at}"
+        ))
+    };
+    let local = "CONTROLLER_QUORUM_VOTERS=1@127.0.0.1:1,2@127.0.0.1:2";
+
+    assert_eq!(listen("", ":29093"), ("0.0.0.0:29093".to_owned(), true));
+    assert_eq!(listen("", "inner:7"), ("inner:7".to_owned(), true));
+    assert_eq!(
+        listen(local, "127.0.0.2:7"),
+        ("127.0.0.2:7".to_owned(), false)
+    );
+    assert_eq!(listen(local, ":7"), ("127.0.0.1:7".to_owned(), false));
+    let dynamic = "NODE_ID=2 CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:1,b:2,c:3 \
+        CONTROLLER_LISTENER_NAMES=C LISTENERS=PLAINTEXT://:9092,C://:9093 \
+        ADVERTISED_LISTENERS=PLAINTEXT://b:9092,C://b:2";
+    assert_eq!(peer_port(dynamic), ("0.0.0.0:9093".to_owned(), true));
+}
+
+#[test]
+fn a_node_that_was_alone_stays_alone_and_a_cluster_without_a_secret_restarts() {
+    let scratch = Scratch::new("restart");
+    let (alone, member) = (scratch.data("alone", false), scratch.data("member", true));
+
+    let other_voter = "NODE_ID=2 PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@c:1";
+    for variables in [COMBINED, other_voter, "ZOOKEEPER_CONNECT=z:1"] {
+        let settings = start_with(&[], &alone, variables).expect(variables);
+        assert!(settings.peers.is_none(), "{variables}");
+        let notes = settings.notes.iter();
+        assert_eq!(notes.filter(|it| it.contains("stays alone")).count(), 1);
+    }
+    let restarted = start_with(&[], &member, COMBINED).expect("a cluster");
+    assert!(restarted.peers.is_some());
+}
+
+#[test]
+fn a_mounted_file_overrides_the_images_volume_unless_only_that_holds_data() {
+    let scratch = Scratch::new("volume");
+    let (used, other) = (scratch.data("used", false), scratch.data("other", false));
+    let file = scratch.0.join("server.properties");
+    let check = |default: &str, text: &str, variables: &str| {
+        fs::write(&file, text).expect("a file");
+        let flags = ["--config", file.to_str().expect("text")];
+        let settings = start_with(&flags, default, variables).expect("settings");
+        settings.directories[0].display().to_string()
+    };
+
+    assert_eq!(check("/volume", "", ""), "/volume");
+    assert_eq!(check("/volume", "log.dirs=/file", ""), "/file");
+    assert_eq!(check("/volume", "log.dir=/file", ""), "/file");
+    assert_eq!(check("/volume", "", "LOG_DIR=/variable"), "/variable");
+    assert_eq!(check(&used, "log.dirs=/file", "LOG_DIRS=/var"), "/var");
+    assert_eq!(check(&used, "log.dirs=/file", ""), used);
+    assert_eq!(check(&used, &format!("log.dirs={other}"), ""), other);
+}
