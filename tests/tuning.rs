@@ -134,7 +134,7 @@ fn the_images_start_file_runs_a_broker_that_reads_the_environment_and_speaks_as_
             "PATH",
             format!("{}:/usr/bin:/bin", bin.expect("a folder").display()),
         )
-        .env("KAFKA_LOG_DIRS", &data)
+        .env("THALWEG_DEFAULT_DATA_DIR", &data)
         .env("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER")
         .env("KAFKA_LISTENERS", "A://127.0.0.1:0,CONTROLLER://:9094")
         .env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "A:PLAINTEXT")
@@ -258,6 +258,48 @@ fn the_image_copies_what_it_builds_and_its_command_is_one_of_ours() {
     assert_ne!(file.permissions().mode() & 0o111, 0, "it can not be run");
     let copied = "COPY --chown=thalweg:thalweg tuning/image/kafka /etc/kafka";
     assert!(lines.contains(&copied), "no {copied}");
+    // The user of Apache Kafka's image.
+    assert!(text.contains("useradd --uid 1000 ") && lines.contains(&"USER 1000"));
+}
+
+#[test]
+fn the_unit_allows_reading_whether_the_clock_is_synchronised() {
+    let unit = read("thalweg.service");
+    let filters = unit
+        .lines()
+        .filter_map(|line| line.strip_prefix("SystemCallFilter="));
+    let allowed: Vec<&str> = filters.flat_map(str::split_whitespace).collect();
+
+    // `@system-service` has neither, and the C library may use either.
+    for call in ["adjtimex", "clock_adjtime"] {
+        assert!(allowed.contains(&call), "{call}");
+    }
+}
+
+/// Cargo gives rustc the same `PROTOC` as the build script of raft-proto, which accepts only 3.x.
+#[test]
+fn the_build_uses_the_protoc_that_comes_with_its_dependencies() {
+    let scratch = Scratch::new("tuning-protoc");
+    let (proto, bin) = (
+        scratch.path("raft-proto-0.7.0"),
+        scratch.path("protobuf-build-0.14.1/bin"),
+    );
+    for folder in [&proto, &bin] {
+        fs::create_dir_all(folder).expect("a folder");
+    }
+    for machine in ["x86_64", "aarch_64"] {
+        let bundled = bin.join(format!("protoc-linux-{machine}"));
+        std::os::unix::fs::symlink("/bin/sh", bundled).expect("a stand-in");
+    }
+    let lock = read("../Cargo.lock");
+    assert!(lock.contains("name = \"protobuf-build\"\nversion = \"0.14.1\""));
+
+    let mut protoc = Command::new(env!("PROTOC"));
+    protoc
+        .env("CARGO_MANIFEST_DIR", proto)
+        .args(["-c", "echo bundled"]);
+
+    assert_eq!(protoc.output().expect("it runs").stdout, b"bundled\n");
 }
 
 const RING: [&str; 3] = ["io_uring_enter", "io_uring_register", "io_uring_setup"];

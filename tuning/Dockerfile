@@ -31,19 +31,23 @@ ARG THALWEG_COMMIT
 RUN cargo build --profile dist --locked --bin thalweg
 
 FROM debian:bookworm-slim
-# The second folder is where volumes of Kafka's image are mounted. Testcontainers' Python module
-# starts a ZooKeeper if it is not told otherwise; none is needed.
-RUN useradd --system --user-group --home-dir /data thalweg \
-    && install -d -o thalweg -g thalweg /data /var/lib/kafka/data \
+# The user has the id of the one in Kafka's image, and may write to the same folders, so that mounts
+# made for that image work. So may the group root, in which OpenShift runs containers.
+# Testcontainers' Python module starts a ZooKeeper if it is not told otherwise; none is needed.
+RUN useradd --uid 1000 --user-group --home-dir /data thalweg \
+    && install -d -m 775 -o thalweg -g root /data /var/lib/kafka /var/lib/kafka/data /opt/kafka \
+        /etc/kafka /etc/kafka/secrets /mnt/shared/config /usr/logs \
     && ln -s /bin/true /usr/local/bin/zookeeper-server-start
 COPY --from=build /source/target/dist/thalweg /usr/local/bin/thalweg
 # Owned by the user, because Testcontainers' scripts write there.
 COPY --chown=thalweg:thalweg tuning/image/kafka /etc/kafka
 COPY --chown=thalweg:thalweg tuning/image/confluent /etc/confluent
-ENV KAFKA_LOG_DIRS=/data
+# Not KAFKA_LOG_DIRS, which would override log.dirs of a mounted server.properties.
+ENV THALWEG_DEFAULT_DATA_DIR=/data
 # Where those scripts may write, and not in the data directory, which must begin empty.
 WORKDIR /tmp
-USER thalweg
+# A number, so that Kubernetes can verify runAsNonRoot.
+USER 1000
 VOLUME /data
 EXPOSE 9092
 CMD ["/etc/kafka/docker/run"]

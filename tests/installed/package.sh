@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the .deb in a root folder, starts the broker by the command line of its unit, upgrades
-# the package over data and an edited configuration, removes and purges it.
+# the package over data and an edited configuration, removes it, installs it again and purges it.
 #
 #   package.sh FOLDER PACKAGE.deb DATA CLIENT...    ({} becomes the address for clients)
 #
@@ -29,6 +29,10 @@ make_root() {
     echo 'root:x:0:' >"$root/etc/group"
     cp /etc/login.defs "$root/etc/"
     echo '127.0.0.1 localhost' >"$root/etc/hosts"
+    # A stand-in for systemd, which records what it is asked.
+    mkdir -p "$root/run/systemd/system"
+    printf '%s\n' '#!/bin/sh' 'echo "$*" >>/systemctl.log' >"$root/bin/systemctl"
+    chmod 755 "$root/bin/systemctl"
     ip link set lo up
     mount_kernel "$root"
 }
@@ -52,6 +56,8 @@ stop() {
     check "the broker ended with another status than 0" wait "$broker"
 }
 
+last_asked() { test "$(tail -n 1 "$root/systemctl.log")" = "$1"; }
+
 ours() { "$root/usr/bin/thalweg" "$@" --bootstrap-server localhost:9092; }
 
 make_root
@@ -61,6 +67,7 @@ dpkg-deb --raw-extract "$newer" "$root/older"
 sed -i 's/^Version: .*/Version: 0.1.0/' "$root/older/DEBIAN/control"
 dpkg-deb --root-owner-group -Zgzip -z1 --build "$root/older" "$older"
 package --install "$older"
+check "the installation did not start the service" last_asked 'enable --now thalweg'
 copy_libraries "$root" "$root/usr/bin/thalweg" # of the packages that it depends on
 tar --zstd -xf "$data" -C "$root/tmp"
 cp -R "$root"/tmp/data/. "$state"
@@ -71,6 +78,7 @@ printf 'one\ntwo\n' | ours produce before-the-upgrade
 stop
 
 package --install "$newer"
+check "the upgrade did not leave it to the operator whether it runs" last_asked 'try-restart thalweg'
 check "the upgrade replaced the configuration" grep -q 'By the operator' "$settings"
 start
 check "records from before the upgrade are gone" \
@@ -82,6 +90,8 @@ package --remove thalweg
 check "removal left the program" test ! -e "$root/usr/bin/thalweg"
 check "removal took the data" test -e "$state/manifest.toml"
 check "removal took the configuration" test -e "$settings"
+package --install "$newer"
+check "installed again, the service was not started" last_asked 'enable --now thalweg'
 package --purge thalweg
 check "the purge left data" test ! -e "$state"
 check "the purge left the configuration" test ! -e "$root/etc/thalweg"

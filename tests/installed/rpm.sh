@@ -23,6 +23,11 @@ echo 'root:x:0:' >"$root/etc/group"
 cp /etc/login.defs "$root/etc/"
 mount_kernel "$root"
 
+for owner in 'user(thalweg)' 'group(thalweg)'; do
+    check "it does not provide $owner, which rpm 4.19 and later make it require" \
+        grep -qxF "$owner" <(rpm -qp --provides "$package")
+done
+
 rpm_in_root --install "$package"
 copy_libraries "$root" "$root/usr/bin/thalweg"
 chroot "$root" /usr/bin/thalweg --version

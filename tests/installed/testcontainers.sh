@@ -38,8 +38,8 @@ make_root() {
 
 # The container's first process, with the image's variables and the module's.
 container() {
-    env -i -C / PATH=/usr/local/bin:/usr/sbin:/bin HOSTNAME=container KAFKA_LOG_DIRS=/data \
-        "${environment[@]}" \
+    env -i -C / PATH=/usr/local/bin:/usr/sbin:/bin HOSTNAME=container \
+        THALWEG_DEFAULT_DATA_DIR=/data "${environment[@]}" \
         chroot --userspec="$user:$user" "$root" /bin/sh -c "cd /tmp; exec \"\$@\"" sh "$@" \
         >"$root/log" 2>&1 &
     first=$!
@@ -170,4 +170,5 @@ trap 'show_log_of_failure "$root/log"' EXIT
 began=$(date +%s%N)
 "start_$module"
 echo "ready $((($(date +%s%N) - began) / 1000000)) ms after the container's first process"
+check "the data are not in the image's volume" test -e "$root/data/manifest.toml"
 "${@//\{\}/localhost:$port}"

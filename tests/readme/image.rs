@@ -125,7 +125,7 @@ fn check_places(dockerfile: &str, run: &[&str]) {
 
     assert_eq!(instructions(dockerfile, "VOLUME"), [inside]);
     assert_eq!(instructions(dockerfile, "EXPOSE"), [port]);
-    let data = format!("KAFKA_LOG_DIRS={inside}");
+    let data = format!("THALWEG_DEFAULT_DATA_DIR={inside}");
     assert_eq!(instructions(dockerfile, "ENV"), [data]);
     // Without variables the broker listens at 9092, and tells clients localhost:9092.
     assert_eq!([outside, port], ["9092", "9092"]);

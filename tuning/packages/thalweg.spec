@@ -5,6 +5,9 @@ Release: 1
 Summary: Commit log that speaks the Kafka protocol
 License: Apache-2.0
 Requires(pre): shadow-utils
+# From rpm 4.19 on, the owners of files are requirements. The script below creates both.
+Provides: user(thalweg)
+Provides: group(thalweg)
 # Nothing is to be stripped, compressed or linked again.
 %global __os_install_post %{nil}
 %global debug_package %{nil}
