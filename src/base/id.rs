@@ -59,6 +59,21 @@ impl NodeId {
         let own = if number < 1000 { number } else { number / 1000 };
         u16::try_from(own).ok().map(Self)
     }
+
+    /// Resolves a number that a person typed: it is the broker id of a node if `exists` holds for
+    /// that node and not for the number itself.
+    #[must_use]
+    pub fn or_by_broker_id(self, exists: impl Fn(Self) -> bool) -> Self {
+        let node = Self(self.0 / 1000);
+        let is_meant = node.broker_id() == i32::from(self.0) && exists(node) && !exists(self);
+        if is_meant { node } else { self }
+    }
+
+    /// Formats nodes for a message: `node 2, node 3`.
+    pub fn list(nodes: &[Self]) -> String {
+        let names: Vec<String> = nodes.iter().map(|it| format!("node {}", it.0)).collect();
+        names.join(", ")
+    }
 }
 
 #[cfg(test)]
@@ -71,5 +86,14 @@ mod tests {
             assert_eq!(NodeId::named_by(number), Some(NodeId(7)), "{number}");
         }
         assert_eq!(NodeId::named_by(-1), None);
+    }
+
+    #[test]
+    fn a_typed_broker_id_means_its_node_unless_a_node_has_that_number() {
+        let exists = |node: NodeId| [1, 2, 2000].contains(&node.0);
+
+        for (typed, meant) in [(1, 1), (1000, 1), (1001, 1001), (2000, 2000), (3000, 3000)] {
+            assert_eq!(NodeId(typed).or_by_broker_id(exists), NodeId(meant));
+        }
     }
 }

@@ -1,12 +1,14 @@
 //! Whether the broker can serve, and what is missing.
 
-use crate::base::{Reading, ReadingValue, ShardId};
+use crate::base::{NodeId, Reading, ReadingValue, ShardId};
 use crate::runtime::real::ShardPhase;
 
 /// The reading that tells of a failed disk, by its name.
 const FAILED: &str = "thalweg_journal_failed";
 /// The one that tells whether there is a link to another node.
 const PEER_UP: &str = "thalweg_peer_up";
+/// The reading that is 1 while this node is cut off from the metadata quorum.
+const QUORUM_LOST: &str = "thalweg_quorum_lost";
 
 /// A sentence for each shard that does not serve.
 pub(super) fn missing(
@@ -25,31 +27,40 @@ fn why(phase: ShardPhase, readings: &[Reading]) -> Option<String> {
         )),
         ShardPhase::Boots(percent) => Some(format!("starting, {percent} % of its journal read")),
         ShardPhase::Stops => Some("stopping".to_owned()),
-        ShardPhase::Serves if has_failed(readings) => Some(
+        ShardPhase::Serves if is_set(readings, FAILED) => Some(
             "its disk has failed; its partitions have no leader until the broker is restarted"
                 .to_owned(),
         ),
+        ShardPhase::Serves if is_set(readings, QUORUM_LOST) => Some(format!(
+            "cut off from the metadata quorum, so replicated partitions take no records here; {}",
+            without_link(readings).unwrap_or_else(|| "the log says why".to_owned())
+        )),
         ShardPhase::Serves => None,
     }
 }
 
-/// Nodes without a link, by their broker ids.
 fn awaited(readings: &[Reading]) -> String {
-    let missing = readings.iter().filter_map(|reading| {
-        let is_missing = matches!(reading.value, ReadingValue::Whole(0));
-        let (_, node) = reading.label.as_ref()?;
-        (reading.metric.name == PEER_UP && is_missing).then_some(node.as_str())
-    });
-    let missing: Vec<&str> = missing.collect();
-    match missing.is_empty() {
-        true => "the other shards, and for the other nodes if it has any".to_owned(),
-        false => format!("other nodes; missing are {}", missing.join(", ")),
+    match without_link(readings) {
+        Some(missing) => format!("other nodes; {missing}"),
+        None => "the other shards, and for the other nodes if it has any".to_owned(),
     }
 }
 
-fn has_failed(readings: &[Reading]) -> bool {
+/// Names the nodes without a link, if there are any. The metric's label is a broker id.
+fn without_link(readings: &[Reading]) -> Option<String> {
+    let missing = readings.iter().filter_map(|reading| {
+        let is_missing = matches!(reading.value, ReadingValue::Whole(0));
+        let (_, broker) = reading.label.as_ref()?;
+        let node = NodeId::named_by(broker.parse().ok()?)?;
+        (reading.metric.name == PEER_UP && is_missing).then_some(node)
+    });
+    let missing: Vec<NodeId> = missing.collect();
+    (!missing.is_empty()).then(|| format!("no link to {}", NodeId::list(&missing)))
+}
+
+fn is_set(readings: &[Reading], name: &str) -> bool {
     readings.iter().any(|reading| {
-        reading.metric.name == FAILED && matches!(reading.value, ReadingValue::Whole(1))
+        reading.metric.name == name && matches!(reading.value, ReadingValue::Whole(1))
     })
 }
 
@@ -60,6 +71,7 @@ mod tests {
 
     static FAILED_METRIC: Metric = Metric::gauge(FAILED, "");
     static PEER_METRIC: Metric = Metric::gauge(PEER_UP, "");
+    static QUORUM_METRIC: Metric = Metric::gauge(QUORUM_LOST, "");
 
     #[test]
     fn every_shard_that_does_not_serve_is_named_with_its_reason() {
@@ -89,6 +101,25 @@ mod tests {
             words.contains("shard 4: starting, its journal is read"),
             "{words}"
         );
-        assert!(words.ends_with("missing are 3000"), "{words}");
+        assert!(words.ends_with("no link to node 3"), "{words}");
+    }
+
+    #[test]
+    fn a_node_without_its_quorum_is_not_ready_and_one_that_only_misses_a_peer_is() {
+        let reason = |is_lost| {
+            let peer = Reading::whole(&PEER_METRIC, 0).of("node", "2000");
+            why(
+                ShardPhase::Serves,
+                &[peer, Reading::whole(&QUORUM_METRIC, is_lost)],
+            )
+        };
+
+        assert_eq!(reason(0), None);
+        let words = reason(1).expect("it is not ready");
+        assert!(
+            words.starts_with("cut off from the metadata quorum"),
+            "{words}"
+        );
+        assert!(words.ends_with("no link to node 2"), "{words}");
     }
 }

@@ -4,8 +4,9 @@
 //!
 //! Each partition is told of by one shard only, that of its leader, and what is true of the whole
 //! cluster by the leader of the metadata only: so the sum over all nodes is true of the cluster.
+//! Without a majority there is no such leader, and one of the remaining nodes reports its own view.
 
-use crate::base::{Metric, Reading};
+use crate::base::{Metric, NodeId, Reading};
 use crate::cluster::{Metadata, ReplicaSet};
 
 use super::machine::Shard;
@@ -60,13 +61,18 @@ static CONTROLLER: Metric = Metric::gauge(
     "thalweg_active_controller",
     "1: this node leads the metadata. One node does, or nothing can be changed.",
 );
+static QUORUM_LOST: Metric = Metric::gauge(
+    "thalweg_quorum_lost",
+    "1: this node is cut off from the metadata quorum, and refuses records for replicated \
+     partitions.",
+);
 static OFFLINE: Metric = Metric::gauge(
     "thalweg_offline_partitions",
-    "Partitions without a leader, told by the node that leads the metadata.",
+    "Partitions without a leader, reported by the controller or by a node without a majority.",
 );
 static FENCED: Metric = Metric::gauge(
     "thalweg_fenced_brokers",
-    "Nodes of the cluster that are missing, told by the node that leads the metadata.",
+    "Nodes that are missing, reported by the controller or by a node without a majority.",
 );
 
 /// Partitions that a node leads on one shard.
@@ -78,20 +84,26 @@ struct Led {
 }
 
 impl Led {
-    fn add(&mut self, set: &ReplicaSet, partitions: u32) {
+    /// `missed`: unreachable nodes that no controller can remove from the ISR at present.
+    fn add(&mut self, set: &ReplicaSet, partitions: u32, missed: &[NodeId]) {
+        let in_sync = set.in_sync.iter().filter(|it| !missed.contains(it)).count();
         self.all += partitions;
-        if !set.is_whole() {
+        if in_sync < set.nodes.len() {
             self.under_replicated += partitions;
         }
-        if !set.has_minimum() {
+        if in_sync < usize::from(set.minimum()) {
             self.under_minimum += partitions;
         }
     }
 }
 
-/// Partitions without a leader.
-fn offline(known: &Metadata) -> u32 {
-    let leaderless = known.sets().filter(|set| set.leader.is_none());
+/// Counts the partitions without a leader. `missed` is empty on the controller. A node that has
+/// lost the majority to `missed` knows no leader of any replicated partition.
+fn offline(known: &Metadata, missed: &[NodeId]) -> u32 {
+    let leaderless = known.sets().filter(|set| {
+        let is_unknown = !missed.is_empty() && set.nodes.len() > 1;
+        is_unknown || set.leader.is_none_or(|leader| missed.contains(&leader))
+    });
     let leaderless: u32 = leaderless.map(|set| known.set_load(set.id)).sum();
     leaderless + known.leaderless_alone()
 }
@@ -123,6 +135,8 @@ impl Shard {
             let up = Reading::whole(&PEER_UP, contact.link.is_some().into());
             out.push(up.of("node", node.broker_id().to_string()));
         }
+        let seen = &self.metadata.quorum;
+        out.push(Reading::whole(&QUORUM_LOST, seen.is_cut_off().into()));
         let Some(known) = self.metadata.known() else {
             return;
         };
@@ -131,7 +145,7 @@ impl Shard {
             set.shard == self.id && set.leader == Some(self.config.node)
         };
         for set in known.sets().filter(is_own) {
-            led.add(set, known.set_load(set.id));
+            led.add(set, known.set_load(set.id), &seen.missed);
         }
         let mut whole = |metric, value: u32| out.push(Reading::whole(metric, value.into()));
         whole(&LED, led.all);
@@ -139,11 +153,14 @@ impl Shard {
         whole(&UNDER_MINIMUM, led.under_minimum);
         if let Some(controller) = &self.controller {
             let quorum = controller.seen_quorum();
-            let leads = quorum.is_some_and(|quorum| quorum.leads());
-            let missing = known.nodes().filter(|(node, _)| !known.is_there(*node));
+            let leads = quorum.is_some_and(|quorum| quorum.leads()) && seen.missed.is_empty();
+            let reports = leads || seen.reports_for_minority(self.config.node);
+            let is_missing = |node: &NodeId| !known.is_there(*node) || seen.missed.contains(node);
+            let missing = known.nodes().filter(|(node, _)| is_missing(node));
+            let offline = reports.then(|| offline(known, &seen.missed));
             whole(&CONTROLLER, leads.into());
-            whole(&OFFLINE, if leads { offline(known) } else { 0 });
-            whole(&FENCED, if leads { missing.count() as u32 } else { 0 });
+            whole(&OFFLINE, offline.unwrap_or(0));
+            whole(&FENCED, if reports { missing.count() as u32 } else { 0 });
         }
         out.push(Reading::whole(&TRUNCATED, self.owner.partitions.truncated));
         nodes.replicator.readings(self.turn.now.ticks, out);

@@ -337,6 +337,8 @@ where
             shard: id,
             message: error.to_string(),
         })?;
+        // An empty journal reports no progress at all.
+        plan.stats.boots(id, 1, 1);
         homes.push(home);
         tenants.push(Tenant::new(id, machine));
     }

@@ -49,6 +49,13 @@ impl QuorumSeen {
         self.is_cut_off() && self.missed.len() * 2 < self.voters.len()
     }
 
+    /// Returns true if `own` has lost the majority and is the first of the voters that it still
+    /// reaches. That node reports the cluster's gauges in place of the controller.
+    pub fn reports_for_minority(&self, own: NodeId) -> bool {
+        let mut reached = self.voters.iter().filter(|it| !self.missed.contains(it));
+        !self.missed.is_empty() && !self.is_left_out() && reached.all(|node| own <= *node)
+    }
+
     /// The same for a node that is cut off: it can not know who leads the metadata.
     pub fn cut_off_from(self, missed: Vec<NodeId>) -> Self {
         Self {
@@ -56,5 +63,29 @@ impl QuorumSeen {
             missed,
             ..self
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_of_a_minority_reports_for_it_and_none_of_a_majority() {
+        let reporting = |missed: &[u16]| {
+            let seen = QuorumSeen {
+                voters: (1..=5).map(NodeId).collect(),
+                missed: missed.iter().copied().map(NodeId).collect(),
+                ..QuorumSeen::default()
+            };
+            let running = (1..=5).filter(|node| !missed.contains(node));
+            let reporting = running.filter(|node| seen.reports_for_minority(NodeId(*node)));
+            reporting.collect::<Vec<u16>>()
+        };
+
+        assert_eq!(reporting(&[1, 3, 5]), [2]);
+        assert_eq!(reporting(&[1, 2, 3, 4]), [5]);
+        assert!(reporting(&[1, 2]).is_empty());
+        assert!(reporting(&[]).is_empty());
     }
 }

@@ -5,6 +5,7 @@ use super::{batch_of, creation, produce_of};
 use crate::base::{Reading, ReadingValue, ShardId, Span};
 use crate::runtime::Machine;
 use crate::runtime::sim::DiskFaults;
+use crate::wire::messages::DescribeLogDirsRequest;
 
 /// Node 2, as the others name it.
 const THIRD: Option<&str> = Some("2000");
@@ -52,6 +53,7 @@ fn a_whole_cluster_has_one_controller_and_nothing_amiss() {
         "thalweg_under_min_isr_partitions",
         "thalweg_offline_partitions",
         "thalweg_fenced_brokers",
+        "thalweg_quorum_lost",
     ] {
         assert_eq!(told(&mut cluster, name), [0, 0, 0], "{name}");
     }
@@ -94,6 +96,60 @@ fn with_two_of_three_gone_nobody_leads_the_metadata_for_long() {
     cluster.until("the last one knows that it does not lead", |cluster| {
         told(cluster, "thalweg_active_controller") == [0]
     });
+}
+
+#[test]
+fn the_last_of_three_nodes_reports_the_lost_majority_until_the_others_are_back() {
+    let names = [
+        "thalweg_quorum_lost",
+        "thalweg_fenced_brokers",
+        "thalweg_offline_partitions",
+    ];
+    for last in 0..3 {
+        let mut cluster = Cluster::formed(77);
+        cluster.create_topic(0, "t", 6);
+        cluster.until_whole();
+        let others = [(last + 1) % 3, (last + 2) % 3];
+
+        for node in others {
+            cluster.kill(node);
+            cluster.pass(Span::seconds(3));
+        }
+
+        assert_eq!(names.map(|name| sum(&mut cluster, name)), [1, 2, 6]);
+        let led = sum(&mut cluster, "thalweg_leader_partitions");
+        assert!(led > 0);
+        assert_eq!(sum(&mut cluster, "thalweg_under_min_isr_partitions"), led);
+        others.into_iter().for_each(|node| cluster.boot(node));
+        cluster.until_whole();
+        cluster.until("the gauges are back at 0", |cluster| {
+            names.map(|name| sum(cluster, name)) == [0, 0, 0]
+        });
+    }
+}
+
+#[test]
+fn every_replica_of_a_partition_describes_its_size() {
+    let mut cluster = Cluster::formed(78);
+    let topic = cluster.topic_led_by(0);
+    write(&mut cluster, &topic, 0, 1_000);
+    cluster.pass(Span::seconds(1));
+    let request = DescribeLogDirsRequest::default().with_topics(None);
+
+    for node in 0..3 {
+        let response = cluster.ask(node, &request, 4);
+
+        let topics = response.results.iter().flat_map(|dir| &dir.topics);
+        let partitions = topics
+            .filter(|it| it.name.as_str() == topic)
+            .flat_map(|it| &it.partitions);
+        let first = partitions.filter(|it| it.partition_index == 0);
+        let sizes: Vec<i64> = first.map(|it| it.partition_size).collect();
+        assert!(
+            matches!(sizes[..], [size] if size >= 1_000),
+            "node {node}: {sizes:?}"
+        );
+    }
 }
 
 #[test]

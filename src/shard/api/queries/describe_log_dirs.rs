@@ -1,4 +1,4 @@
-//! DescribeLogDirs 1-4 (KIP-113, KIP-827): the size of each partition, and the free space.
+//! DescribeLogDirs 1-4 (KIP-113, KIP-827): the size of each replica here, and the free space.
 
 use crate::base::limits::QUERIED_PARTITIONS_MAX;
 use crate::base::{ByteCount, ShardId};
@@ -44,7 +44,7 @@ impl Shard {
             call.topic(name.clone());
             for index in partitions {
                 let query = PartitionQuery::Facts;
-                let part = match self.leaderless_replica(&name, index) {
+                let part = match self.local_replica(&name, index) {
                     Some(found) => {
                         let (place, stream) = (Place(0), found.stream);
                         let part = QueryPart {
@@ -62,13 +62,18 @@ impl Shard {
         self.query(call);
     }
 
-    /// Finds a partition that has no leader and a replica on this node. Every replica describes
-    /// such a partition, so that an operator sees what an unclean election would keep.
-    fn leaderless_replica(&self, name: &TopicName, index: i32) -> Option<PartitionPlace> {
+    /// Finds a partition of a cluster that has a replica on this node, whichever node leads it.
+    fn local_replica(&self, name: &TopicName, index: i32) -> Option<PartitionPlace> {
         let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
         let place = known.partition(name, u32::try_from(index).ok()?)?;
-        let is_leaderless = known.leader_of(place).is_none();
-        (is_leaderless && known.holds(self.config.node, place)).then_some(place)
+        known.holds(self.config.node, place).then_some(place)
+    }
+
+    /// Returns true for a local replica without a leader. The response has its log end offset, so
+    /// that an operator sees what an unclean election would keep.
+    fn is_leaderless_replica(&self, name: &TopicName, index: i32) -> bool {
+        let found = self.metadata.known().zip(self.local_replica(name, index));
+        found.is_some_and(|(known, place)| known.leader_of(place).is_none())
     }
 
     /// Goes on with requests about all partitions, as far as the memory for them goes.
@@ -98,8 +103,7 @@ impl Shard {
             let mut partition = DescribeLogDirsPartition::default()
                 .with_partition_index(index)
                 .with_partition_size(facts.bytes.0 as i64);
-            let replica = self.leaderless_replica(&call.topics[topic], index);
-            if version >= TAGS_SINCE && replica.is_some() {
+            if version >= TAGS_SINCE && self.is_leaderless_replica(&call.topics[topic], index) {
                 let end = facts.end.0.to_be_bytes().to_vec();
                 let tags = &mut partition.unknown_tagged_fields;
                 tags.insert(LOG_END_OFFSET, end.into());

@@ -133,6 +133,27 @@ fn a_node_that_is_away_gets_its_replicas_when_it_is_back() {
 }
 
 #[test]
+fn a_new_topic_avoids_a_missing_node_if_the_others_are_enough() {
+    let mut cluster = Cluster::formed(27);
+    cluster.kill(2);
+    cluster.until_given_up(2);
+
+    for (topic, factor) in [("one", 1), ("two", 2)] {
+        let mut request = creation(topic, 6, &[]);
+        request.topics[0].replication_factor = factor;
+        assert_eq!(cluster.create(&request), Ok(factor));
+
+        for partition in 0..6 {
+            let id = cluster.place(topic, partition).set;
+            let known = cluster.metadata(0).expect("it is up");
+            let set = id.and_then(|id| known.set(id)).expect("it has a set");
+            assert!(!set.nodes.contains(&NodeId(2)), "{set:?}");
+            assert!(set.leader.is_some() && set.is_whole(), "{set:?}");
+        }
+    }
+}
+
+#[test]
 fn the_preferred_leader_leads_again_and_an_election_says_so() {
     let mut cluster = Cluster::formed(26);
     cluster.create_topic(0, "t", 1);
