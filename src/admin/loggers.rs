@@ -71,6 +71,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.coordinator.loader",
     "thalweg.shard.health",
     "thalweg.shard.listener_updates",
+    "thalweg.shard.membership",
     "thalweg.shard.metadata",
     "thalweg.shard.metadata.topic_configs",
     "thalweg.shard.partitions",
@@ -84,7 +85,6 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.start",
     "thalweg.shard.stop",
     "thalweg.shard.tick",
-    "thalweg.shard.tidings",
     "thalweg.txn",
     "thalweg.txn.coordinator",
 ];
@@ -147,6 +147,7 @@ const RENAMED: &[(&str, &str)] = &[
         "thalweg.shard.owner.produce",
         "thalweg.shard.partitions.produce",
     ),
+    ("thalweg.shard.tidings", "thalweg.shard.membership"),
     (
         "thalweg.shard.topic_configs",
         "thalweg.shard.metadata.topic_configs",

@@ -57,12 +57,12 @@ mod changes;
 mod cluster;
 mod health;
 mod listener_updates;
+mod membership;
 mod metrics;
 mod quorum;
 mod start;
 mod stop;
 mod tick;
-mod tidings;
 
 #[cfg(test)]
 mod tests;

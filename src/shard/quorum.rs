@@ -138,9 +138,10 @@ impl Shard {
                  they are written, this node takes records only for partitions that it alone has"
             ),
             (false, true) => tracing::warn!(
-                missed = ?seen.missed,
-                "most nodes do not answer, or the one that leads the metadata does not: until they \
-                 do, this one takes records only for partitions that it alone has"
+                "most nodes do not answer, or the one that leads the metadata does not (no answer \
+                 from {}): until they do, this one takes records only for partitions that it \
+                 alone has",
+                NodeId::list(&seen.missed)
             ),
             (true, false) if self.metadata.quorum.missed.is_empty() => {
                 tracing::info!("the metadata is up to date again: this node goes on");

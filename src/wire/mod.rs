@@ -34,6 +34,7 @@ mod layout;
 
 pub mod guard;
 pub mod later;
+pub mod obsolete;
 pub mod old_admin;
 pub mod old_produce;
 pub mod request;

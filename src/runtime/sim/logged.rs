@@ -4,7 +4,7 @@ use std::io::{Result, Write};
 use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
-use tracing::Dispatch;
+use tracing::{Dispatch, Level};
 
 /// A second subscriber, which throws everything away. As long as there is only one, `tracing` asks
 /// just the thread that logs a line first whether anybody wants it, and remembers a no for all
@@ -33,10 +33,18 @@ impl Write for Ear {
 /// # Panics
 /// They are no text.
 pub fn logged(act: impl FnOnce()) -> Vec<String> {
+    logged_at(Level::INFO, act)
+}
+
+/// As `logged`, for a broker whose log level is `level`.
+///
+/// # Panics
+/// The lines are no text.
+pub fn logged_at(level: Level, act: impl FnOnce()) -> Vec<String> {
     LazyLock::force(&ANOTHER);
     let (ear, said) = channel();
     let logs = tracing_subscriber::fmt().with_writer(move || Ear(ear.clone()));
-    let logs = logs.with_ansi(false).finish();
+    let logs = logs.with_ansi(false).with_max_level(level).finish();
     tracing::subscriber::with_default(logs, act);
     let said: Vec<u8> = said.try_iter().flatten().collect();
     let text = String::from_utf8(said).expect("it is text");

@@ -27,7 +27,7 @@ pub use directory::SimDirectory;
 pub use disk::SimDisk;
 pub use faults::{DiskFaults, Plant, Tally};
 pub use harm::Harm;
-pub use logged::logged;
+pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
 pub use world::{BootFailure, Notice, SocketId, World};

@@ -53,6 +53,7 @@ use crate::runtime::ConnectionId;
 use crate::shard::config::layout::Ids;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
+use crate::wire::obsolete::ObsoleteRequest;
 use crate::wire::{
     ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, StrBytes, WireError, later, old_admin,
     old_produce, reply, request,
@@ -272,13 +273,20 @@ impl Shard {
         } else if old_produce::is_refused(key, version) {
             old_produce::refusal(frame)
         } else {
-            return self.clients.connections.refuse(id, &error, false);
+            Ok(None)
         };
-        match answer {
-            Ok(Some(reply)) => self.reply_at_once(id, reply),
-            // A Produce with acks=0.
-            Ok(None) => self.clients.connections.refuse(id, &error, false),
-            Err(error) => self.clients.connections.refuse(id, &error, false),
+        let connections = &mut self.clients.connections;
+        match (answer, ObsoleteRequest::of(frame)) {
+            (Ok(Some(reply)), obsolete) => {
+                if let Some(obsolete) = obsolete {
+                    connections.warn_seldom(id, &obsolete, self.turn.now.ticks);
+                }
+                self.reply_at_once(id, reply);
+            }
+            // No reply exists in this version, or it is a Produce with acks=0.
+            (Ok(None), Some(obsolete)) => connections.refuse(id, &obsolete, false),
+            (Ok(None), None) => connections.refuse(id, &error, false),
+            (Err(error), _) => connections.refuse(id, &error, false),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::base::limits::{
     CONNECTIONS_PER_SHARD_MAX, HANDSHAKE_WAIT, IDLE_LOOK_WAIT_MIN, LINGER_BYTES_MAX, LINGER_WAIT,
     LISTENER_END_WAIT, SHORT_MEMORY_SILENCE, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
 };
-use crate::base::{IdMap, Span, Ticks, limits};
+use crate::base::{IdMap, Seldom, Span, Ticks, limits};
 use crate::runtime::{Actions, ConnectionId, DetachedSocket};
 use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
@@ -23,6 +23,9 @@ use super::reply_memory::ReplyMemory;
 
 use bytes::Bytes;
 use std::net::SocketAddr;
+
+/// The least time between two warnings about requests that are answered with an error.
+const WARNING_WAIT: Span = Span::seconds(10);
 
 /// The connections, and work lists of them.
 #[derive(Debug)]
@@ -43,6 +46,8 @@ pub struct Connections {
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
     limits: ConnectionLimits,
+    /// Limits the rate of `warn_seldom`.
+    warned: Seldom,
 }
 
 impl Connections {
@@ -58,6 +63,7 @@ impl Connections {
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
             limits: config.connections,
+            warned: Seldom::default(),
         }
     }
 
@@ -208,6 +214,15 @@ impl Connections {
             self.closes.push((id, true));
         }
         self.touch(id);
+    }
+
+    /// Logs a fault of a client whose connection stays open, and that may repeat it at any rate.
+    pub fn warn_seldom(&mut self, id: ConnectionId, why: &dyn std::fmt::Display, now: Ticks) {
+        if let Some(connection) = self.map.get(&id)
+            && self.warned.may(now, WARNING_WAIT)
+        {
+            tracing::warn!(peer = %connection.peer, "refusing a request: {why}");
+        }
     }
 
     /// Its listener was closed: it is closed once the outstanding replies are sent, and after

@@ -52,7 +52,7 @@ impl Owner {
         self.compactor.worked(worked, &mut self.journal);
     }
 
-    /// Tells of the rounds that have ended.
+    /// Logs the rounds that have ended, at DEBUG: they are routine, and may come every few seconds.
     pub fn report_compaction(&mut self, known: Option<&Metadata>, now: Ticks) {
         for round in self.compacted.drain(..) {
             let mut topics = known.into_iter().flat_map(Metadata::topics);
@@ -62,7 +62,7 @@ impl Owner {
                 Some(format!("{}-{}", topic.name, own.partition))
             });
             let (before, after) = (round.before, round.after);
-            tracing::info!(
+            tracing::debug!(
                 partition = place.as_deref().unwrap_or("deleted"),
                 until = round.learned.0,
                 records = before.records,

@@ -5,7 +5,7 @@ use super::consumer_groups::{beat, joining};
 use super::transactions::{Producer, id, start};
 use super::*;
 use crate::admin::{BrokerConfig, BrokerKey};
-use crate::runtime::sim::logged;
+use crate::runtime::sim::{logged, logged_at};
 use crate::wire::ErrorCode;
 use crate::wire::batch::NewRecord;
 
@@ -150,8 +150,12 @@ fn rounds(memory: &str) -> Vec<u64> {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
-    let lines = logged(|| broker.pass(Span::seconds(60)));
+    let lines = logged_at(tracing::Level::DEBUG, || broker.pass(Span::seconds(60)));
 
+    assert!(
+        lines.iter().all(|it| !it.contains(" INFO ")),
+        "routine work: {lines:#?}"
+    );
     let own = lines.iter().filter(|it| it.contains("partition=\"t-0\""));
     let until = own.filter_map(|it| it.split("until=").nth(1)?.split(' ').next());
     until.map(|it| it.parse().expect("an offset")).collect()
@@ -161,4 +165,32 @@ fn rounds(memory: &str) -> Vec<u64> {
 fn compaction_remembers_as_many_keys_as_fit_into_the_memory_that_is_set() {
     assert_eq!(rounds("134217728"), [40_000]);
     assert_eq!(rounds("1048576"), [28_000, 40_000]);
+}
+
+#[test]
+fn a_request_that_is_too_old_is_logged_with_its_api_its_client_and_the_remedy() {
+    let mut broker = Broker::start(1);
+    let fetch_3 = &b"\0\0\0\x12\0\x01\0\x03\0\0\0\x07\0\x08Telegraf"[..];
+    // With acks=1 and no topics. It is answered with an error, and the connection stays open.
+    let produce_2 = b"\0\0\0\x1a\0\0\0\x02\0\0\0\x07\0\x06sarama\0\x01\0\0\0\0\0\0\0\0";
+
+    for (frame, words, remedy) in [
+        (fetch_3, "'Telegraf' sent Fetch version 3", "kafka_version"),
+        (
+            produce_2,
+            "'sarama' sent Produce version 2",
+            "Config.Version",
+        ),
+    ] {
+        let socket = broker.connect();
+        let lines = logged(|| {
+            broker.world.send(socket, Bytes::from(frame.repeat(3)));
+            broker.pass(Span::seconds(1));
+        });
+
+        let [line] = &lines[..] else {
+            panic!("{lines:#?}")
+        };
+        assert!(line.contains(words) && line.contains(remedy), "{line}");
+    }
 }

@@ -112,6 +112,38 @@ fn the_leader_of_the_metadata_logs_who_dies_and_who_is_back_and_in_sync() {
 }
 
 #[test]
+fn a_planned_stop_is_logged_without_a_warning() {
+    let (mut cluster, _) = with_topic(308);
+    for node in 0..NODES {
+        let lines = logged(|| {
+            cluster.stop(node);
+            cluster.pass(Span::seconds(5));
+        });
+
+        let stopped = format!("node {node} has stopped");
+        assert_eq!(count(&lines, &stopped), 1, "{lines:#?}");
+        assert_eq!(count(&lines, "WARN"), 0, "{lines:#?}");
+        cluster.boot(node);
+        cluster.until_whole();
+    }
+}
+
+#[test]
+fn a_cluster_that_only_takes_records_logs_nothing() {
+    let (mut cluster, _) = with_topic(309);
+    cluster.pass(Span::seconds(1));
+
+    let lines = logged(|| {
+        for _ in 0..7 {
+            cluster.produce("routine");
+            cluster.pass(Span::seconds(10));
+        }
+    });
+
+    assert!(lines.is_empty(), "{lines:#?}");
+}
+
+#[test]
 fn a_silent_node_is_given_up_for_its_silence_and_its_partitions_are_counted() {
     let (mut cluster, _) = with_topic(303);
     let leader = cluster.quorum_leader();

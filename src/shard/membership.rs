@@ -113,6 +113,9 @@ impl Shard {
         }
         let (number, moved) = (node.0, Moved::of(known, change));
         match fate {
+            Fate::Gone if known.is_leaving(node) => {
+                tracing::info!("node {number} has stopped: {moved}");
+            }
             Fate::Gone => {
                 let why = why_gone(nodes.peers.contact(node), change, self.turn.now.ticks);
                 tracing::warn!("node {number} is gone: {why}; {moved}");
