@@ -89,7 +89,15 @@ fn a_node_with_another_secret_or_another_list_is_found_out_and_one_that_is_down_
     let refused = |own: &&serde_json::Value| own["found"].to_string().contains("refuses node");
     assert!(findings.iter().any(|own| refused(&own)), "{}", said.json);
 
-    flags = vec!["--node-id", "2", "--peer-secret-file", &same];
+    let moved = format!("{first},127.0.0.1:{}", free_port());
+    flags = vec!["--peer-secret-file", &same, "--peers", &moved];
+    let said = ask(doctor(&scratch.path("data"), &flags));
+    said.problem(
+        "peer",
+        &format!("another list: node 2 is at {second} there"),
+    );
+
+    flags = vec!["--node-id", "2000", "--peer-secret-file", &same];
     let said = node.asked(&scratch, &flags);
     let text = said.json.to_string();
     assert!(

@@ -10,6 +10,7 @@ mod clock;
 mod clocks;
 mod finding;
 mod machine;
+mod peer_lists;
 mod peers;
 mod storage;
 

@@ -1,4 +1,5 @@
-//! The other nodes of a cluster: whether each is found, answers, and has the same secret and time.
+//! The other nodes of a cluster: whether each is found, answers, and has the same list, secret
+//! and time.
 //!
 //! A node is greeted as another one would, and the connection ends with its answer, which proves
 //! the secret without showing it.
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use super::clocks;
 use super::finding::{Finding, State};
+use super::peer_lists::differences;
 use crate::admin::BrokerConfig;
 use crate::base::NodeId;
 use crate::cli::client::{address_of, text};
@@ -26,8 +28,8 @@ use crate::wire::messages::ApiVersionsRequest;
 const AREA: &str = "cluster";
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
-/// An answer is a greeting and a proof, or a broker's versions; what is longer is none.
-const ANSWER_BYTES_MAX: usize = 4_096;
+/// An answer is a greeting with a proof and a list of peers, or a broker's versions.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// Flags of `doctor` about a cluster, as `serve` has them.
 #[derive(Args, Clone, Debug)]
@@ -101,6 +103,8 @@ impl Told {
         };
         let list = peers::read(&list).and_then(|list| peers::twice::check(&list).map(|()| list));
         let list = list.map_err(|why| Failure::usage(format!("--peers: {why}")))?;
+        let is_listed = |node| list.iter().any(|peer| peer.node == node);
+        let own = own.map(|own| own.or_by_broker_id(is_listed));
         let file = flags.peer_secret_file.as_ref();
         let file = file.map(|path| path.display().to_string());
         Ok(Some(Self {
@@ -172,6 +176,8 @@ enum Trouble {
     SecretNotGiven,
     /// We were given a secret, and it has none.
     NoSecret,
+    /// Its list of peers differs from ours in these entries.
+    OtherList(Vec<String>),
 }
 
 /// Greets a node. Without a secret it is only seen whether it answers.
@@ -182,19 +188,26 @@ fn ask(told: &Told, peer: &Peer, secrets: Option<&peers::Secrets>) -> Result<Sho
     let mut stream = connect(&addresses)?;
     let from = told.other_than(peer.node);
     let knock = Knock::new(from, peer.node, Uuid::new_v4().as_u128());
-    let answer = exchange(&mut stream, &knock.frame()).map_err(|error| match error.kind() {
+    let own = secrets.map(|secrets| &secrets.own[..]);
+    let frame = knock.frame_for_peers(own.unwrap_or_default());
+    let answer = exchange(&mut stream, &frame).map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => match serves_clients(&addresses) {
             true => Trouble::ForClients,
             false => Trouble::Refused(from),
         },
         _ => Trouble::Foreign,
     })?;
-    let own = secrets.map(|secrets| &secrets.own[..]);
     let other = secrets.and_then(|secrets| secrets.other.as_deref());
     let judged = match (knock.judge(own.unwrap_or_default(), &answer), other) {
         (Answer::OtherSecret, Some(other)) => knock.judge(other, &answer),
         (judged, _) => judged,
     };
+    if let Some(theirs) = Knock::peers_in(&answer).filter(|_| judged == Answer::Known) {
+        let differences = differences(&told.peers, &theirs, peer.node);
+        if !differences.is_empty() {
+            return Err(Trouble::OtherList(differences));
+        }
+    }
     match (judged, own) {
         (Answer::Known, Some([])) | (Answer::Known | Answer::OtherSecret, None) => Ok(Shown::Node),
         (Answer::Known, Some(_)) => Ok(Shown::Secret),
@@ -263,6 +276,8 @@ fn finding(peer: &Peer, asked: Result<Shown, Trouble>) -> Finding {
         Ok(Shown::Secret) => return told("it answers, and has the same secret".to_owned()),
         Err(trouble) => trouble,
     };
+    let fix = "thalweg serve --peers LIST --node-id N    # the same list on all";
+    let other_list = |found| told(found).but(State::Problem, [fix]);
     let listens = format!("sudo ss -ltnp 'sport = :{}'    # there: who", peer.port);
     match trouble {
         Trouble::Unresolved(error) => told(error.to_string()).but(
@@ -280,14 +295,13 @@ fn finding(peer: &Peer, asked: Result<Shown, Trouble>) -> Finding {
             let open = format!("sudo ufw allow {}/tcp    # there", peer.port);
             told(format!("{address} can not be reached: {error}")).but(State::Problem, [open])
         }
-        Trouble::Refused(from) => told(format!(
+        Trouble::Refused(from) => other_list(format!(
             "it refuses node {}: it has another list of nodes, or another number in it",
             from.0
-        ))
-        .but(
-            State::Problem,
-            ["thalweg serve --peers LIST --node-id N    # the same list on all".to_owned()],
-        ),
+        )),
+        Trouble::OtherList(entries) => {
+            other_list(format!("it runs with another list: {}", entries.join("; ")))
+        }
         Trouble::ForClients => {
             let found = "this seems not to be a port for peers: it serves Kafka clients";
             let fix = "thalweg doctor --peers LIST    # the nodes' --peers, not their --listen";

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::connection::{Role, Stage};
 use super::handshake::{Hello, Purpose, is_proven, prove, split_answer, why_unknown};
+use super::knock::{encode_peers, request_for_peers};
 use super::{News, Peers};
 use crate::base::{NodeId, ShardId, Ticks, is_planted};
 use crate::runtime::ConnectionId;
@@ -87,6 +88,9 @@ impl Peers {
         answer.extend_from_slice(&prove(&self.config.secret, &own, &other));
         if purpose != Purpose::Legacy {
             Purpose::Link.append_to(&mut answer);
+        }
+        if request_for_peers(rest).is_some_and(|proof| self.is_proven(&other, &other, proof)) {
+            answer.extend(encode_peers(&self.config.peers));
         }
         let stage = Stage::Answered {
             own,
