@@ -483,6 +483,31 @@ fn a_brokers_configs_are_set_shown_and_unset_by_its_id() {
 }
 
 #[test]
+fn the_last_records_or_minutes_of_a_topic_are_shown() {
+    let scratch = Scratch::new("commands-last");
+    let (broker, address) = start(&scratch);
+    done(&address, "topic create t --partitions 3", "");
+    done(&address, "produce t --partition 1", "a\nb\nc\n");
+    done(&address, "produce t --partition 0", "d\ne\n");
+    let read = |flags: &str| {
+        let text = done(&address, &format!("consume t --until-end {flags}"), "");
+        let mut lines: Vec<&str> = text.lines().collect();
+        lines.sort_unstable();
+        lines.concat()
+    };
+
+    assert_eq!(read("--last 3"), "cde");
+    assert_eq!(read("--last 2 --partition 1"), "bc");
+    assert_eq!(read("--last 0"), "");
+    assert_eq!(read("--last 99"), "abcde");
+    assert_eq!(read("--at -5m"), "abcde");
+    done(&address, "topic create u", "");
+    let deleted = done(&address, "topic delete t u", "");
+    assert_eq!(deleted, "Deleted topic t.\nDeleted topic u.\n");
+    assert_eq!(broker.stop().0, Some(0));
+}
+
+#[test]
 fn a_nodes_number_and_each_of_its_ids_name_the_same_broker() {
     let scratch = Scratch::new("commands-broker-id");
     let (broker, address) = start(&scratch);

@@ -190,8 +190,9 @@ impl<'a> Alterable<'a> {
         if !read_only.is_empty() {
             return Err(AdminError::Request(format!(
                 "Cannot update these configs dynamically: Set({}); set them in the \
-                 configuration file and restart the broker",
-                read_only.join(", ")
+                 configuration file and restart the broker{}",
+                read_only.join(", "),
+                String::from_iter(read_only.iter().filter_map(|name| dynamic_synonym(name)))
             )));
         }
         if !per_broker.is_empty() {
@@ -214,6 +215,17 @@ impl<'a> Alterable<'a> {
 }
 
 /// What a client means by a name; a key of one listener must be one of a listener that is there.
+/// The end of a refusal for a static key in hours or minutes, if the same in milliseconds is
+/// dynamic.
+fn dynamic_synonym(name: &str) -> Option<String> {
+    let stem = name
+        .strip_suffix(".hours")
+        .or(name.strip_suffix(".minutes"))?;
+    let key = BrokerKey::find(&format!("{stem}.ms"))?;
+    let is_dynamic = !matches!(key.update, Update::ReadOnly);
+    is_dynamic.then(|| format!("; or set {}, which takes effect at once", key.name))
+}
+
 fn key_of(name: &str, broker: InForce<'_>) -> Result<&'static BrokerKey, AdminError> {
     let unknown = |nearest: Option<&str>| {
         let perhaps = nearest.map_or(String::new(), |nearest| format!("; is it {nearest}?"));

@@ -13,6 +13,7 @@ use super::inspect::Inspect;
 use super::manual::Shell;
 use super::paths;
 use super::recover::Recover;
+use super::status::HealthFlags;
 use super::time::parse_time;
 use super::transaction::Transaction;
 use super::verify::Verify;
@@ -48,7 +49,10 @@ pub enum Command {
     )]
     Produce(Produce),
     /// Print the records of a topic.
-    #[command(after_help = "Example:\n  thalweg consume orders --from-beginning --max-messages 10")]
+    #[command(
+        after_help = "Examples:\n  thalweg consume orders --from-beginning\n  \
+        thalweg consume orders --last 5 --until-end\n  thalweg consume orders --at -5m"
+    )]
     Consume(Consume),
     /// Start a broker on a scratch directory, try it, and measure it.
     #[command(after_help = "Examples:\n  thalweg demo --stay\n  thalweg demo --nodes 3")]
@@ -92,8 +96,11 @@ pub enum Command {
 #[derive(Clone, Debug, Subcommand)]
 pub enum Cluster {
     /// Who is there, which partitions lack replicas, and which node may stop now.
-    #[command(after_help = "Example:\n  thalweg cluster status --output json")]
+    #[command(after_help = "Examples:\n  thalweg cluster status --output json\n  \
+        thalweg cluster status --wait 10m")]
     Status {
+        #[command(flatten)]
+        health: HealthFlags,
         #[command(flatten)]
         broker: Broker,
     },
@@ -244,7 +251,7 @@ pub enum Topic {
         /// Copies of each partition [default: the broker's].
         #[arg(long, value_name = "R", value_parser = clap::value_parser!(i16).range(1..))]
         replication_factor: Option<i16>,
-        /// A topic config, such as retention.ms=3600000; may be given several times.
+        /// A topic config, such as retention.ms=7d; may be given several times.
         #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_setting)]
         configs: Vec<(String, String)>,
         #[command(flatten)]
@@ -293,10 +300,13 @@ pub enum Topic {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Delete a topic and everything in it.
+    /// Delete topics and everything in them.
     #[command(after_help = "Example:\n  thalweg topic delete orders")]
     Delete {
         name: String,
+        /// Further topics. They are deleted in turn, until one fails.
+        #[arg(value_name = "NAME")]
+        more: Vec<String>,
         #[command(flatten)]
         broker: Broker,
     },
@@ -356,10 +366,15 @@ pub struct Consume {
     #[arg(long, value_name = "N", value_parser = parse_offset, allow_hyphen_values = true)]
     pub offset: Option<i64>,
     /// Begin with the first record of that time or later: 2026-11-22T18:30:00Z, 2026-11-22 (UTC, if
-    /// no zone is given), or milliseconds since 1970.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// no zone is given), milliseconds since 1970, or -5m for five minutes ago.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     #[arg(conflicts_with_all = ["offset", "from_beginning"])]
     pub at: Option<i64>,
+    /// Begin with the newest N records of the topic, or of --partition; with --until-end, print
+    /// only those.
+    #[arg(long, value_name = "N")]
+    #[arg(conflicts_with_all = ["offset", "from_beginning", "at", "group"])]
+    pub last: Option<usize>,
     /// Read as a member of this group: share the partitions with its other members, go on where it
     /// stopped, and commit what was printed.
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["offset", "at", "partition"])]
@@ -444,8 +459,8 @@ fn parse_acks(text: &str) -> Result<i16, String> {
 fn parse_offset(text: &str) -> Result<i64, String> {
     let offset = text.parse().ok().filter(|offset| *offset >= 0);
     offset.ok_or_else(|| {
-        "offsets count from 0; --from-beginning begins with the oldest record, and without either \
-         the next that comes is the first"
+        "offsets count from 0; --from-beginning begins with the oldest record, --last N with the \
+         newest N, and without any of them the next that comes is the first"
             .to_owned()
     })
 }

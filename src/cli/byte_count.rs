@@ -1,5 +1,7 @@
 //! Counts of bytes as people write them: `4096`, `64KiB`, `512 MiB`, `2G`.
 
+use super::duration;
+
 /// Reads a count; KiB, MiB, GiB and TiB are powers of 1024, and so are their initials alone.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let split = text.find(|letter: char| !letter.is_ascii_digit());
@@ -31,11 +33,15 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("'{text}' is too large"))
 }
 
-/// A configuration's value as brokers read it: of a key that counts bytes, without the unit.
+/// A configuration's value as brokers read it: of a key that counts bytes or time, without the
+/// unit.
 ///
 /// # Errors
-/// Of such a key, if more than a number stands there and it is no unit that we know.
+/// Of a key that counts bytes, if more than a number stands there and it is no unit that we know.
 pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
+    if let Some(count) = duration::in_unit_of(key, value) {
+        return Ok(count.to_string());
+    }
     let key = key.replace('-', ".");
     let counts_bytes = [".bytes", ".buffer.size"]
         .iter()
@@ -50,7 +56,7 @@ pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
 }
 
 /// `KEY=VALUE` of a configuration, as a file would have it: spaces around either do not count, and
-/// counts of bytes may have a unit.
+/// counts of bytes and times may have a unit.
 pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     let (key, value) = match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => (key.trim(), value.trim()),
@@ -104,6 +110,7 @@ mod tests {
 
         check("retention.ms = 1", "retention.ms", "1");
         check("retention.bytes=1GiB", "retention.bytes", "1073741824");
+        check("retention.ms=1d", "retention.ms", "86400000");
         check("cache-bytes=64 MiB", "cache-bytes", "67108864");
         check("retention.bytes=-1", "retention.bytes", "-1");
         check("log.dirs=9k", "log.dirs", "9k");

@@ -13,6 +13,7 @@ use crate::base::NodeId;
 use crate::load::in_turn::first_answer;
 use crate::shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
 use crate::wire::client;
+use crate::wire::codes::BROKER_IDS_OF_NODES;
 use crate::wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
 };
@@ -20,6 +21,7 @@ use crate::wire::{ErrorCode, StrBytes};
 
 use super::Failure;
 use super::listen::HostPort;
+use super::node_numbers::NodeNumbers;
 
 /// For `Client::call_at_most`: a request whose newest version is at hand.
 pub const NEWEST: i16 = i16::MAX;
@@ -89,6 +91,18 @@ impl Client {
         let greet = |server: String| Self::greet_at(&server, "");
         let client = first_answer(each_of(bootstrap_servers), greet, |_| false)?.ok()?;
         client.waits_for()
+    }
+
+    /// How this broker's cluster numbers its nodes.
+    pub(super) fn node_numbers(&self) -> NodeNumbers {
+        match self
+            .versions
+            .unknown_tagged_fields
+            .contains_key(&BROKER_IDS_OF_NODES)
+        {
+            true => NodeNumbers::OfThalweg,
+            false => NodeNumbers::BrokerIds,
+        }
     }
 
     fn waits_for(&self) -> Option<Vec<Awaited>> {
@@ -328,6 +342,10 @@ fn lost(address: &str, is_broker: bool, waited: Duration, error: &Error) -> Fail
         _ if is_broker => format!(
             "the broker at {address} closed the connection: it has stopped or starts anew; what it \
              was asked last may or may not be done"
+        ),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => format!(
+            "{address} closed the connection without an answer; is a Kafka-protocol broker \
+             listening there? A port of --peers does that, too: clients use the one of --listen"
         ),
         _ => format!(
             "the connection to {address} failed: {error}; is a Kafka-protocol broker listening \

@@ -65,11 +65,13 @@ fn a_broker_that_is_not_there_or_goes_away_invites_to_try_again() {
     let lost = |is_broker, kind: ErrorKind| lost(&address, is_broker, REPLY_WAIT, &kind.into());
     let silent = lost(false, ErrorKind::WouldBlock);
     let stopped = lost(true, ErrorKind::UnexpectedEof);
+    let peer_port = lost(false, ErrorKind::UnexpectedEof);
 
     let again = Failure::try_again("").code;
     for (failure, words) in [
         (gone, "is a Kafka-protocol broker listening there?"),
         (absent, "start one with 'thalweg serve'"),
+        (peer_port, "A port of --peers"),
         (silent, "within 60 s"),
         (stopped, "it has stopped or starts anew"),
     ] {

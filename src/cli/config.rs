@@ -16,17 +16,22 @@ use crate::wire::messages::describe_configs_response::DescribeConfigsResourceRes
 use crate::wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use crate::wire::messages::{
+    DescribeClusterRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
-/// Kafka's ConfigSource of values that were set for this topic, of those set for this broker, and
-/// of defaults.
+/// Kafka's ConfigSource of values that were set for this topic, of those set for this broker or
+/// for all brokers, and of defaults.
 const TOPIC_SOURCE: i8 = 1;
 const BROKER_SOURCE: i8 = 2;
+const ALL_BROKERS_SOURCE: i8 = 3;
 const DEFAULT_SOURCE: i8 = 5;
+/// The first version of DescribeCluster that can list fenced brokers (KIP-1073).
+const FENCED_BROKERS_SINCE: i16 = 2;
 /// Kafka answers a change a moment before its brokers show it.
 const SPREAD_MAX: Duration = Duration::from_secs(1);
 
@@ -44,7 +49,10 @@ pub enum Config {
         broker: Broker,
     },
     /// Set one or more configs.
-    #[command(after_help = "Example:\n  thalweg config set --topic orders retention.ms=3600000")]
+    #[command(
+        after_help = "Examples:\n  thalweg config set --topic orders retention.ms=1h\n  \
+        thalweg config set --all-brokers log.retention.ms=7d"
+    )]
     Set {
         /// What to set, and to what.
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_setting)]
@@ -74,9 +82,12 @@ pub struct Resource {
     /// A topic's.
     #[arg(long, value_name = "NAME")]
     pub topic: Option<String>,
-    /// A broker's, by its id; 'thalweg topic describe' shows ids.
+    /// One broker's, by its node's number or its broker id; 'thalweg cluster status' shows both.
     #[arg(long = "broker-id", value_name = "ID")]
     pub broker_id: Option<i32>,
+    /// Those of all brokers, present and future. A value for one broker takes precedence.
+    #[arg(long)]
+    pub all_brokers: bool,
 }
 
 impl Resource {
@@ -84,6 +95,7 @@ impl Resource {
         Self {
             topic: Some(name.to_owned()),
             broker_id: None,
+            all_brokers: false,
         }
     }
 
@@ -95,18 +107,21 @@ impl Resource {
     fn source(&self) -> i8 {
         match self.topic {
             Some(_) => TOPIC_SOURCE,
+            None if self.all_brokers => ALL_BROKERS_SOURCE,
             None => BROKER_SOURCE,
         }
     }
 
+    /// The empty name stands for all brokers (KIP-226).
     pub(super) fn name(&self) -> String {
-        let id = self.broker_id.unwrap_or_default();
-        self.topic.clone().unwrap_or_else(|| id.to_string())
+        let id = self.broker_id.map(|id| id.to_string());
+        self.topic.clone().or(id).unwrap_or_default()
     }
 
     pub(super) fn shown(&self) -> String {
         match &self.topic {
             Some(topic) => format!("topic {}", client::shown(topic)),
+            None if self.all_brokers => "all brokers".to_owned(),
             None => format!("broker {}", self.name()),
         }
     }
@@ -177,7 +192,57 @@ fn said<'a>(
             keys.join(", ")
         )),
         Output::Json => say(json!({ done: keys })),
+    }?;
+    // The change is made: a failure to look at the other brokers must not fail the command.
+    for note in limits_of_change(resource, &keys, broker).unwrap_or_default() {
+        eprintln!("thalweg: {note}");
     }
+    Ok(())
+}
+
+/// Returns a note for the brokers that a change of broker configs has no effect on.
+fn limits_of_change(
+    resource: &Resource,
+    keys: &[&str],
+    broker: &Broker,
+) -> Result<Vec<String>, Failure> {
+    if resource.topic.is_some() {
+        return Ok(Vec::new());
+    }
+    let mut client = Client::connect(&broker.bootstrap_server)?;
+    // Metadata would list the shards of a single node, and leave out nodes that are down.
+    let has_fenced = client.version_for::<DescribeClusterRequest>()? >= FENCED_BROKERS_SINCE;
+    let request = DescribeClusterRequest::default().with_include_fenced_brokers(has_fenced);
+    let (_, cluster) = client.call(&request)?;
+    if !resource.all_brokers {
+        let count = cluster.brokers.len();
+        let note = format!("only this one of {count} nodes was changed; --all-brokers changes all");
+        return Ok(Vec::from_iter((count > 1).then_some(note)));
+    }
+    let mut notes = Vec::new();
+    for id in cluster
+        .brokers
+        .iter()
+        .filter(|it| !it.is_fenced)
+        .map(|it| it.broker_id.0)
+    {
+        let one = Resource {
+            topic: None,
+            broker_id: Some(id),
+            all_brokers: false,
+        };
+        let node = client.node_numbers().of(id);
+        for config in described(&one, broker)? {
+            let key = config.name.as_str();
+            if config.config_source == BROKER_SOURCE && keys.contains(&key) {
+                notes.push(format!(
+                    "node {node} keeps its own {key}; 'thalweg config unset --broker-id {node} \
+                     {key}' removes it"
+                ));
+            }
+        }
+    }
+    Ok(notes)
 }
 
 /// What is to change in the configs of one topic or broker.
@@ -342,7 +407,7 @@ fn source_name(source: i8) -> &'static str {
     match source {
         TOPIC_SOURCE => "topic",
         BROKER_SOURCE => "broker",
-        3 => "all brokers",
+        ALL_BROKERS_SOURCE => "all brokers",
         4 => "start of the broker",
         DEFAULT_SOURCE => "default",
         6 => "broker's logger",

@@ -2,12 +2,15 @@
 //!
 //! Here is decided which partitions are read, and whether as a member of a group; `reader` finds
 //! where they begin, reads and prints them, `aborted` says which of them were taken back, and
-//! `record` is how one record looks.
+//! `record` is how one record looks. `tail` finds where the newest records begin.
 
 mod aborted;
+mod newest;
 mod reader;
 mod record;
+mod tail;
 
+use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 
 use super::arguments::Consume;
@@ -42,8 +45,13 @@ fn run_alone(
     wanted: &[i32],
 ) -> Result<(), Failure> {
     let mut out = BufWriter::new(std::io::stdout().lock());
+    let starts = match reader.options.last {
+        Some(count) => tail::starts(reader, cluster, wanted, count)?,
+        None => BTreeMap::new(),
+    };
     for partition in wanted {
-        reader.begin(*partition, reader.options.offset);
+        let start = starts.get(partition).copied();
+        reader.begin(*partition, start.or(reader.options.offset));
     }
     while !reader.is_done() {
         reader.round(cluster, &mut out)?;

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
 use super::client::{Client, NEWEST, check, shown, text};
+use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::topic::{WAIT, ask_controller};
 use super::{Failure, say};
@@ -73,7 +74,7 @@ pub fn run(options: &Elect) -> Result<u8, Failure> {
         elect(&options.broker, &mut offline)?;
     }
     match options.broker.output {
-        Output::Text => say(report(&offline, options.execute))?,
+        Output::Text => say(report(&offline, options.execute, client.node_numbers()))?,
         Output::Json => say(json!({
             "executed": options.execute,
             "partitions": offline.iter().map(Offline::to_json).collect::<Vec<_>>(),
@@ -186,19 +187,19 @@ fn by_topic<'a>(
     topics.into_iter().map(named)
 }
 
-fn report(offline: &[Offline], is_executed: bool) -> String {
+fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> String {
     if offline.is_empty() {
         return "No election is needed: the partitions have leaders.".to_owned();
     }
     let mut table = Table::new(&["partition", "new leader", "complete on", "effect"]);
     for one in offline {
-        let eligible: Vec<String> = one.eligible.iter().map(i32::to_string).collect();
         table.row(vec![
             format!("{}-{}", one.topic, one.partition),
-            one.candidate.map_or("none".to_owned(), |id| id.to_string()),
-            match eligible.is_empty() {
+            one.candidate
+                .map_or("none".to_owned(), |id| numbers.of(id).to_string()),
+            match one.eligible.is_empty() {
                 true => "no known node".to_owned(),
-                false => eligible.join(", "),
+                false => numbers.join(one.eligible.iter().copied(), ", "),
             },
             one.effect(),
         ]);
@@ -279,13 +280,14 @@ mod tests {
             offline(2, None, &[]),
         ];
 
-        let text = report(&all, false);
+        let text = report(&all, false, NodeNumbers::OfThalweg);
 
         let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
         assert!(
             lines[1].ends_with("any records from offset 12 on"),
             "{text}"
         );
+        assert!(lines[2].contains(" 1, 2 "), "{text}");
         assert!(lines[2].ends_with("no acknowledged record"), "{text}");
         assert!(lines[3].ends_with("no replica can lead now"), "{text}");
         assert!(text.contains("Nothing was changed"), "{text}");

@@ -20,6 +20,7 @@ pub mod data_dir;
 pub mod demo;
 pub mod doctor;
 pub mod driver;
+mod duration;
 pub mod elect;
 pub mod group;
 mod habits;
@@ -29,6 +30,7 @@ pub mod listeners;
 pub mod logs;
 pub mod manual;
 pub mod metrics;
+mod node_numbers;
 pub mod paths;
 pub mod patience;
 pub mod peers;
@@ -219,7 +221,7 @@ pub fn main() -> ExitCode {
         Command::Group(command) => group::run(&command),
         Command::Transaction(command) => transaction::run(&command),
         Command::Cluster(Cluster::Elect(options)) => elect::run(&options),
-        Command::Cluster(Cluster::Status { broker }) => status::run(&broker),
+        Command::Cluster(Cluster::Status { health, broker }) => status::run_with(&health, &broker),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Inspect(options) => inspect::run(&options),

@@ -66,7 +66,8 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
 
 /// Checks the flags against the node's metadata, and returns the order for its next start.
 fn order(options: &Recover, known: &Metadata) -> Result<Recovery, Failure> {
-    let survivors: Vec<NodeId> = options.survivor.iter().copied().map(NodeId).collect();
+    let named = |typed: &u16| NodeId(*typed).or_by_broker_id(|it| known.member(it).is_some());
+    let survivors: Vec<NodeId> = options.survivor.iter().map(named).collect();
     if let Some(unknown) = survivors.iter().find(|it| known.member(**it).is_none()) {
         let message = format!("--survivor: the cluster has no node {}", unknown.0);
         return Err(Failure::failed(message));

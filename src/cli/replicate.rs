@@ -58,6 +58,7 @@ fn usual(brokers: &[i32], broker: &Broker) -> Result<usize, Failure> {
     let resource = Resource {
         topic: None,
         broker_id: brokers.first().copied(),
+        all_brokers: false,
     };
     let configs = config::described(&resource, broker)?;
     let mut values = configs.iter().filter_map(|config| {

@@ -1,6 +1,7 @@
 //! `thalweg cluster status`: who is there or missing since when, who leads the metadata, what lacks
 //! replicas, and which node may stop now.
 
+mod health;
 mod lacking;
 mod remedies;
 
@@ -27,29 +28,42 @@ use crate::wire::messages::{
 
 use super::arguments::{Broker, Output};
 use super::client::{Client, check, text};
+use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::{Failure, say};
 use lacking::Lacking;
 
+pub use health::{HealthFlags, run_with};
+
 /// `endpoint_type` of DescribeCluster.
 const BROKERS: i8 = 1;
 
+/// Prints the status. The exit code does not depend on the cluster's health.
 pub fn run(broker: &Broker) -> Result<u8, Failure> {
-    status(broker).map(|()| 0)
+    print(broker, ask(broker)).map(|_| 0)
 }
 
-fn status(broker: &Broker) -> Result<(), Failure> {
-    let mut client = match Client::connect(&broker.bootstrap_server) {
-        Ok(client) => client,
-        Err(failure) => {
-            if broker.output == Output::Json
-                && let Some(awaited) = Client::awaited(&broker.bootstrap_server)
-            {
+fn ask(broker: &Broker) -> Result<Status, Failure> {
+    gather(Client::connect(&broker.bootstrap_server)?)
+}
+
+/// Prints what `asked` has found, and returns it.
+fn print(broker: &Broker, asked: Result<Status, Failure>) -> Result<Status, Failure> {
+    match (&asked, broker.output) {
+        (Ok(status), Output::Text) => say(status)?,
+        (Ok(status), Output::Json) => say(status.to_json())?,
+        (Err(_), Output::Json) => {
+            if let Some(awaited) = Client::awaited(&broker.bootstrap_server) {
                 say(json!({ "waits_for": awaited }))?;
             }
-            return Err(failure);
         }
-    };
+        (Err(_), Output::Text) => {}
+    }
+    asked
+}
+
+/// Asks one broker for its view of the cluster.
+fn gather(mut client: Client) -> Result<Status, Failure> {
     let request = DescribeClusterRequest::default()
         .with_endpoint_type(BROKERS)
         .with_include_fenced_brokers(true);
@@ -72,6 +86,9 @@ fn status(broker: &Broker) -> Result<(), Failure> {
     let partitions: Vec<_> = partitions.collect();
     let each = partitions.iter().map(|(_, minimum, one)| (*minimum, *one));
     let mut status = Status::of(&cluster.brokers, each);
+    status.cluster_id = cluster.cluster_id.to_string();
+    status.numbers = client.node_numbers();
+    status.named.numbers = status.numbers;
     for (name, minimum, partition) in partitions {
         status.named.add(name, minimum, partition);
     }
@@ -82,20 +99,7 @@ fn status(broker: &Broker) -> Result<(), Failure> {
     if let Some(quorum) = quorum(&mut client) {
         status.learn(&quorum);
     }
-    match broker.output {
-        Output::Json => say(json!({
-            "cluster_id": cluster.cluster_id.as_str(),
-            "metadata_leader": status.metadata_leader,
-            "nodes": status.nodes.values().map(Node::to_json).collect::<Vec<_>>(),
-            "partitions": status.partitions,
-            "lack_replicas": status.lacking,
-            "below_minimum": status.below,
-            "partitions_by_trouble": status.named.to_json(),
-            "has_lost_majority": status.has_lost_majority(),
-            "may_stop": status.may_stop(),
-        })),
-        Output::Text => say(status.to_string()),
-    }
+    Ok(status)
 }
 
 /// `min.insync.replicas` of each topic.
@@ -152,6 +156,8 @@ struct Node {
     id: i32,
     address: String,
     is_there: bool,
+    /// The cluster counts it as there, but it did not answer this command at `address`.
+    is_unreachable: bool,
     /// Its disk is full, has failed or hangs: others lead in its place.
     has_disk_trouble: bool,
     /// It follows the metadata, and does not vote on them yet.
@@ -203,6 +209,9 @@ impl Node {
 
 #[derive(Debug, Default)]
 struct Status {
+    cluster_id: String,
+    numbers: NodeNumbers,
+    /// By broker id, as all ids here are.
     nodes: BTreeMap<i32, Node>,
     metadata_leader: Option<i32>,
     /// Most of them must be there. Empty: it is not known who votes.
@@ -266,6 +275,21 @@ impl Status {
         status
     }
 
+    fn to_json(&self) -> serde_json::Value {
+        json!({
+            "cluster_id": self.cluster_id,
+            "metadata_leader": self.metadata_leader,
+            "nodes": self.nodes.values().map(Node::to_json).collect::<Vec<_>>(),
+            "partitions": self.partitions,
+            "lack_replicas": self.lacking,
+            "below_minimum": self.below,
+            "partitions_by_trouble": self.named.to_json(),
+            "has_lost_majority": self.has_lost_majority(),
+            "may_stop": self.may_stop(),
+            "problems": self.problems(),
+        })
+    }
+
     /// These nodes belong to the cluster, and have never been there.
     fn miss(&mut self, never_seen: &[Awaited]) {
         for one in never_seen {
@@ -303,10 +327,10 @@ impl Status {
     fn links(&self) -> String {
         let others = self.nodes.values().filter(|it| it.id != self.told_by);
         let there = others.filter(|node| node.is_there);
-        let there: Vec<String> = there.map(|node| node.id.to_string()).collect();
+        let there = self.numbers.join(there.map(|node| node.id), " and ");
         match there.is_empty() {
             true => "reaches no other node".to_owned(),
-            false => format!("reaches only {}", there.join(" and ")),
+            false => format!("reaches only {there}"),
         }
     }
 
@@ -333,15 +357,16 @@ impl Status {
     /// Who leads the metadata, or why none is known to.
     fn write_quorum(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if let Some(leader) = self.metadata_leader {
-            writeln!(f, "Node {leader} leads the metadata.")?;
+            writeln!(f, "Node {} leads the metadata.", self.numbers.of(leader))?;
         }
         if let [only] = self.voters[..]
             && self.nodes.values().any(|node| node.is_without_vote)
         {
             writeln!(
                 f,
-                "Only node {only} votes on the metadata, so it must stay. Others get their votes \
+                "Only node {} votes on the metadata, so it must stay. Others get their votes \
                  two at a time, once both have been there for {} s.",
+                self.numbers.of(only),
                 STEADY.0 / 1_000_000_000
             )?;
         }
@@ -357,14 +382,14 @@ impl Status {
                 f,
                 "Node {}, which tells this, has lost the majority: it {}. It takes records only \
                  for partitions that it alone has, and the other nodes may know better.",
-                self.told_by,
+                self.numbers.of(self.told_by),
                 self.links()
             )?;
         } else if self.is_headless && self.nodes.values().any(|node| !node.is_there) {
             writeln!(
                 f,
                 "Node {}, which tells this, {}: the others may have a leader, and know better.",
-                self.told_by,
+                self.numbers.of(self.told_by),
                 self.links()
             )?;
         }
@@ -374,11 +399,22 @@ impl Status {
 
 impl std::fmt::Display for Status {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut table = Table::new(&["node", "address", "state", "leads", "replicas", "in sync"]);
+        let columns = [
+            "node",
+            "address",
+            "state",
+            "leads",
+            "replicas",
+            "in sync",
+            "broker id",
+        ];
+        let mut table = Table::new(&columns);
         for node in self.nodes.values() {
             let counts = [node.leads, node.replicas, node.in_sync].map(|count| count.to_string());
-            let mut cells = vec![node.id.to_string(), node.address.clone(), node.state()];
+            let number = self.numbers.of(node.id).to_string();
+            let mut cells = vec![number, node.address.clone(), node.state()];
             cells.extend(counts);
+            cells.push(node.id.to_string());
             table.row(cells);
         }
         writeln!(f, "{table}")?;
@@ -396,165 +432,13 @@ impl std::fmt::Display for Status {
             write!(f, "{}", self.named)?;
         }
         self.write_remedies(f)?;
-        let may_stop: Vec<String> = self.may_stop().iter().map(i32::to_string).collect();
+        let may_stop = self.numbers.join(self.may_stop(), ", ");
         match may_stop.is_empty() {
             true => write!(f, "No node can stop without a loss of service."),
-            false => write!(f, "Any one of these may stop now: {}.", may_stop.join(", ")),
+            false => write!(f, "Any one of these may stop now: {may_stop}."),
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::wire::messages::describe_quorum_response::ReplicaState;
-
-    fn brokers(missing: i32) -> Vec<DescribeClusterBroker> {
-        let broker = |id: i32| {
-            DescribeClusterBroker::default()
-                .with_broker_id(id.into())
-                .with_is_fenced(id == missing)
-        };
-        [1, 2, 3].map(broker).to_vec()
-    }
-
-    fn partition(leader: i32, replicas: &[i32], in_sync: &[i32]) -> MetadataResponsePartition {
-        let ids = |ids: &[i32]| ids.iter().map(|id| (*id).into()).collect();
-        MetadataResponsePartition::default()
-            .with_leader_id(leader.into())
-            .with_replica_nodes(ids(replicas))
-            .with_isr_nodes(ids(in_sync))
-    }
-
-    #[test]
-    fn any_node_may_stop_while_all_is_in_sync_and_none_after_one_is_gone() {
-        let whole = [partition(1, &[1, 2, 3], &[1, 2, 3])];
-        let status = Status::of(&brokers(0), whole.iter().map(|one| (2, one)));
-        assert_eq!(status.may_stop(), [1, 2, 3]);
-
-        let lacking = [partition(1, &[1, 2, 3], &[1, 2])];
-        let status = Status::of(&brokers(3), lacking.iter().map(|one| (2, one)));
-        assert_eq!((status.lacking, status.below), (1, 0));
-        assert!(status.may_stop().is_empty());
-
-        // Its leader was killed a moment ago, and no other node leads it yet.
-        let leaderless = [partition(-1, &[1, 2, 3], &[1, 2, 3])];
-        let status = Status::of(&brokers(0), leaderless.iter().map(|one| (2, one)));
-        assert!(status.may_stop().is_empty());
-
-        // The third has no vote yet.
-        let mut status = Status::of(&brokers(0), whole.iter().map(|one| (2, one)));
-        status.voters = vec![1, 2];
-        assert_eq!(status.may_stop(), [3]);
-
-        let brave = Status::of(&brokers(0), lacking.iter().map(|one| (1, one)));
-        assert_eq!(brave.may_stop(), [1, 2, 3]);
-    }
-
-    #[test]
-    fn who_leads_the_metadata_and_since_when_a_node_is_missing_is_told_where_it_is_known() {
-        let mut status = Status::of(&brokers(3), [].into_iter());
-        assert!(!status.to_string().contains("since"), "{status}");
-        let heard = |id: i32, at: i64| {
-            ReplicaState::default()
-                .with_replica_id(id.into())
-                .with_last_fetch_timestamp(at)
-        };
-        let voters = vec![heard(1, 1_797_940_260_000), heard(3, 1_797_940_260_999)];
-        let quorum = Quorum::default()
-            .with_leader_id(2.into())
-            .with_current_voters(voters);
-
-        status.learn(&quorum);
-
-        let text = status.to_string();
-        assert!(
-            text.contains("missing since 2026-12-22T11:51:00Z"),
-            "{text}"
-        );
-        assert!(text.contains("Node 2 leads the metadata."), "{text}");
-        assert_eq!(status.nodes[&1].missing_since, None);
-        status.learn(&Quorum::default().with_leader_id((-1).into()));
-        assert!(status.to_string().contains("No node leads"), "{status}");
-        assert!(status.may_stop().is_empty());
-    }
-
-    #[test]
-    fn a_node_that_has_lost_the_majority_says_so_and_whom_it_reaches() {
-        let states = [1, 2, 3].map(|id: i32| ReplicaState::default().with_replica_id(id.into()));
-        let quorum = Quorum::default()
-            .with_leader_id((-1).into())
-            .with_current_voters(states.to_vec());
-        let told = |missing: &[i32]| {
-            let mut brokers = brokers(0);
-            for broker in &mut brokers {
-                broker.is_fenced = missing.contains(&broker.broker_id.0);
-            }
-            let mut status = Status::of(&brokers, [].into_iter());
-            status.told_by = 1;
-            status.learn(&quorum);
-            status.to_string()
-        };
-
-        let alone = told(&[2, 3]);
-        let elects = told(&[3]);
-
-        assert!(
-            alone.contains("Node 1, which tells this, has lost the majority"),
-            "{alone}"
-        );
-        assert!(alone.contains("reaches no other node"), "{alone}");
-        assert!(!elects.contains("majority"), "{elects}");
-        assert!(elects.contains("reaches only 2: the other"), "{elects}");
-    }
-
-    #[test]
-    fn a_node_whose_disk_takes_nothing_is_there_and_says_so() {
-        let mut brokers = brokers(0);
-        let tags = &mut brokers[1].unknown_tagged_fields;
-        tags.insert(DISK_IN_TROUBLE, bytes::Bytes::new());
-
-        let status = Status::of(&brokers, [].into_iter()).to_string();
-
-        assert_eq!(
-            status.matches("its disk takes nothing").count(),
-            1,
-            "{status}"
-        );
-    }
-
-    #[test]
-    fn while_one_node_alone_votes_it_must_stay_and_is_named() {
-        let mut brokers = brokers(0);
-        for broker in &mut brokers[1..] {
-            let tags = &mut broker.unknown_tagged_fields;
-            tags.insert(WITHOUT_VOTE, bytes::Bytes::new());
-        }
-        let mut status = Status::of(&brokers, [].into_iter());
-        status.voters = vec![1];
-
-        let text = status.to_string();
-
-        assert_eq!(text.matches("there, without a vote").count(), 2, "{text}");
-        assert!(text.contains("Only node 1 votes"), "{text}");
-        assert_eq!(status.may_stop(), [2, 3]);
-    }
-
-    #[test]
-    fn a_node_with_the_only_replica_of_a_partition_must_stay() {
-        let mixed = [
-            partition(1, &[1, 2, 3], &[1, 2, 3]),
-            partition(2, &[2], &[2]),
-            partition(-1, &[3], &[]),
-        ];
-
-        let status = Status::of(&brokers(0), mixed.iter().map(|one| (2, one)));
-
-        assert_eq!(status.may_stop(), [1, 3]);
-        assert_eq!((status.lacking, status.below), (1, 1));
-        assert!(
-            status.to_string().contains("may stop now: 1, 3"),
-            "{status}"
-        );
-    }
-}
+mod tests;

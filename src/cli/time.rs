@@ -5,19 +5,30 @@ use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 
+use super::duration::parse_duration;
+
 const FORMS: &str = "write it like 2026-11-22T18:30:00Z or 2026-11-22 (UTC, if no zone is given), \
-                     or as milliseconds since 1970";
+                     as milliseconds since 1970, or like -5m for five minutes ago";
 /// What follows a space in some tools' times, and how ISO 8601 has it.
 const ZONES: [(&str, &str); 4] = [(" UTC", "Z"), (" GMT", "Z"), (" +", "+"), (" -", "-")];
 
 /// Milliseconds since 1970: as such a number, or as a date in an ISO 8601 form, with or without a
-/// time and a zone.
+/// time and a zone, or as a duration before now: `-5m`, `5m` or `5m ago`.
 ///
 /// A number is only taken if it can be nothing else: 13 digits, which milliseconds have had since
 /// 2001, or 0. Seconds, microseconds and dates without hyphens would all be times too, long before
 /// or after any record, and a group would be sent there.
 pub fn parse_time(text: &str) -> Result<i64, String> {
+    parse_time_at(text, Timestamp::now().as_millisecond())
+}
+
+fn parse_time_at(text: &str, now_ms: i64) -> Result<i64, String> {
     let text = text.trim();
+    let ago = text.strip_prefix('-').or(text.strip_suffix(" ago"));
+    if let Ok(ago) = parse_duration(ago.unwrap_or(text)) {
+        let ago_ms = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
+        return Ok(now_ms.saturating_sub(ago_ms).max(0));
+    }
     let is_number = text.starts_with(|first: char| first.is_ascii_digit() || first == '-')
         && text[1..].bytes().all(|digit| digit.is_ascii_digit());
     let milliseconds = match is_number {
@@ -161,5 +172,13 @@ mod tests {
             let refusal = parse_time(text).expect_err(text);
             assert!(refusal.contains("1970"), "{refusal}");
         }
+    }
+
+    #[test]
+    fn a_duration_is_a_time_before_now() {
+        for text in ["-5m", "5m", "5m ago", "-300s"] {
+            assert_eq!(parse_time_at(text, 1_000_000), Ok(700_000), "{text}");
+        }
+        assert_eq!(parse_time_at("-9000w", 1_000_000), Ok(0));
     }
 }

@@ -5,19 +5,21 @@ use std::time::Duration;
 use kafka_protocol::protocol::Request;
 use serde_json::json;
 
+use crate::base::NodeId;
 use crate::wire::ErrorCode;
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::metadata_response::MetadataResponseTopic;
 use crate::wire::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
     MetadataResponse, TopicName,
 };
 
 use super::arguments::{Broker, Output, Topic};
 use super::client::{Client, NEWEST, check, shown, text};
 use super::config::{self, Changes, Resource};
+use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::{Failure, replicate, say};
 
@@ -61,7 +63,10 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
             replicas,
             broker,
         } => replicate::run(name, replicas.map(usize::from), broker),
-        Topic::Delete { name, broker } => delete(name, broker),
+        Topic::Delete { name, more, broker } => {
+            let mut names = std::iter::once(name).chain(more);
+            names.try_for_each(|name| delete(name, broker))
+        }
     }
     .map(|()| 0)
 }
@@ -213,7 +218,14 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 }
 
 fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
-    let mut reply = metadata(name, broker)?;
+    let mut client = Client::connect(&broker.bootstrap_server)?;
+    let mut reply = ask_metadata(name, &mut client)?;
+    // A single node that lists its shards as brokers: only the broker ids tell them apart.
+    let is_node = |id| NodeId::named_by(id).is_some_and(|node| node.broker_id() == id);
+    let numbers = match reply.brokers.iter().all(|it| is_node(it.node_id.0)) {
+        true => client.node_numbers(),
+        false => NodeNumbers::BrokerIds,
+    };
     reply
         .topics
         .sort_by(|left, right| left.name.cmp(&right.name));
@@ -227,7 +239,10 @@ fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
         partitions.sort_by_key(|partition| partition.partition_index);
     }
     match broker.output {
-        Output::Text => reply.topics.iter().try_for_each(print_topic),
+        Output::Text => reply
+            .topics
+            .iter()
+            .try_for_each(|it| print_topic(it, numbers)),
         Output::Json => {
             let topics: Vec<_> = reply.topics.iter().map(json_topic).collect();
             say(json!(topics))
@@ -236,6 +251,10 @@ fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
 }
 
 pub(super) fn metadata(name: Option<&str>, broker: &Broker) -> Result<MetadataResponse, Failure> {
+    ask_metadata(name, &mut Client::connect(&broker.bootstrap_server)?)
+}
+
+fn ask_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataResponse, Failure> {
     let wanted = name.map(|name| {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
         vec![topic]
@@ -243,11 +262,12 @@ pub(super) fn metadata(name: Option<&str>, broker: &Broker) -> Result<MetadataRe
     let request = MetadataRequest::default()
         .with_topics(wanted)
         .with_allow_auto_topic_creation(false);
-    let (_, reply) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
+    let (_, reply) = client.call(&request)?;
     Ok(reply)
 }
 
-fn print_topic(topic: &MetadataResponseTopic) -> Result<(), Failure> {
+fn print_topic(topic: &MetadataResponseTopic, numbers: NodeNumbers) -> Result<(), Failure> {
+    let ids = |nodes: &[BrokerId]| numbers.join(nodes.iter().map(|id| id.0), ",");
     say(format_args!(
         "Topic: {}  Id: {}  Partitions: {}",
         name_of(topic).unwrap_or(""),
@@ -258,7 +278,7 @@ fn print_topic(topic: &MetadataResponseTopic) -> Result<(), Failure> {
     for partition in &topic.partitions {
         let leader = match partition.leader_id.0 {
             -1 => "none".to_owned(),
-            id => id.to_string(),
+            id => numbers.of(id).to_string(),
         };
         table.row(vec![
             partition.partition_index.to_string(),
@@ -286,11 +306,6 @@ fn json_topic(topic: &MetadataResponseTopic) -> serde_json::Value {
         })
         .collect();
     json!({ "name": name_of(topic), "id": topic.topic_id.to_string(), "partitions": partitions })
-}
-
-fn ids(nodes: &[crate::wire::messages::BrokerId]) -> String {
-    let ids: Vec<String> = nodes.iter().map(|id| id.0.to_string()).collect();
-    ids.join(",")
 }
 
 fn name_of(topic: &MetadataResponseTopic) -> Option<&str> {

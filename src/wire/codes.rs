@@ -27,6 +27,10 @@ pub const UNCLEAN_CANDIDATE: i32 = 10_010;
 /// The same in DescribeLogDirs: the log end offset of this broker's replica, as an i64.
 pub const LOG_END_OFFSET: i32 = 10_011;
 
+/// The same in ApiVersions, for our own commands only: a broker id is a node's number times 1000,
+/// plus a shard. It has no bytes.
+pub const BROKER_IDS_OF_NODES: i32 = 10_012;
+
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// One of Kafka's error codes, as replies carry them.

@@ -25,6 +25,7 @@ CONSOLE_CONSUMER = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", f"{JAR
 COMMANDS = [
     ("cluster status", ""),
     ("cluster status --output json", ""),
+    ("cluster status --check --wait 30s", ""),
     ("topic create orders --partitions 3 --config retention.ms=7200000", ""),
     ("topic create orders --partitions 3", "", 1),
     ("topic create bad/name", "", 1),
@@ -52,6 +53,8 @@ COMMANDS = [
     ("consume orders --offset 1 --partition 0 --max-messages 2", ""),
     ("consume orders --offset 99 --partition 0", "", 1),
     ("consume orders --at 0 --partition 0 --until-end", ""),
+    ("consume orders --at -1h --partition 0 --until-end", ""),
+    ("consume orders --last 2 --partition 0 --until-end", ""),
     ("consume orders --at 2099-01-01T00:00:00Z --until-end", ""),
     ("consume orders --partition 9 --from-beginning", "", 1),
     ("topic describe", ""),
@@ -107,6 +110,9 @@ ADMIN = [
     # It is not set any more.
     ("config unset --broker-id {id} message.max.bytes", "", 1),
     ("config describe --broker-id 77", "", 1),
+    ("config set --all-brokers log.cleaner.delete.retention.ms=1d", ""),
+    ("config describe --all-brokers", ""),
+    ("config unset --all-brokers log.cleaner.delete.retention.ms", ""),
 ]
 GROUP = [
     ("topic create ledger --partitions 2", ""),
@@ -157,6 +163,10 @@ def without(value):
     return value
 
 
+def has_defaults(command):
+    return "--all" in command.split()
+
+
 def plain(command, text):
     text = re.sub(r"[A-Za-z0-9.\-\[\]:]+:\d{4,5}\b", "ADDRESS", text)
     text = re.sub(r"[0-9a-f]{8}-[0-9a-f-]{27}", "ID", text)
@@ -172,12 +182,13 @@ def plain(command, text):
     if command.startswith("config describe") and "json" not in command:
         # What was set elsewhere differs, and with it the columns' widths.
         rows = [line.split() for line in text.splitlines()]
-        return [row for row in rows if row[2:] in (["topic"], ["broker"])]
+        shown = [["all", "brokers"]] if "--all-brokers" in command else [["topic"], ["broker"]]
+        return [row for row in rows if row[2:] in shown]
     if command.startswith("config describe") and text.startswith("["):
         # What each was started with differs; with --all that is looked at more closely.
         shown = ("topic", "broker")
         configs = json.loads(text)
-        return [one for one in configs if "--all" in command or one["source"] in shown]
+        return [one for one in configs if has_defaults(command) or one["source"] in shown]
     lines = []
     for line in text.splitlines():
         if line.startswith(("{", "[")):
@@ -232,7 +243,7 @@ def in_force(command, found, ask):
 
 
 def same(command, found):
-    if "--all" not in command:
+    if not has_defaults(command):
         return found[0] == found[1]
     return not config_differences.unlisted(kind_of(command), found[0][1], found[1][1])
 
@@ -306,7 +317,7 @@ def main():
         found = [ask(ours), ask(reference)]
         if command.startswith(QUESTIONS):
             found[1] = in_force(command, found, lambda: ask(reference))
-        if command.startswith("config describe") and "--all" in command:
+        if command.startswith("config describe") and has_defaults(command):
             shown = [one.pop(1) for one in found]
             unlisted = config_differences.unlisted(kind_of(command), *shown)
             if unlisted:

@@ -96,6 +96,16 @@ fn a_reader_of_committed_records_is_shown_no_aborted_ones_and_stops_before_an_op
         let committed = read(&format!(" --isolation-level read_committed{group}"));
         assert_eq!(committed, "0\n2\n");
     }
+    // Markers and aborted records have offsets, and do not count.
+    let last = |flags: &str| {
+        done(
+            &address,
+            &format!("consume t --until-end --last {flags}"),
+            "",
+        )
+    };
+    assert_eq!(last("2"), "2\n3\n");
+    assert_eq!(last("2 --isolation-level read_committed"), "0\n2\n");
     assert_eq!(broker.stop().0, Some(0));
 }
 

@@ -238,7 +238,7 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
     wait_for("a cluster with a topic on one node", || {
         let status = nodes.run("cluster status", "")?;
         status
-            .contains("depend on node 1000: orders 0-5")
+            .contains("depend on node 1: orders 0-5")
             .then_some(())
     });
 

@@ -62,8 +62,8 @@ fn check_clocks(nodes: &Nodes) {
     doctor.args(["--listen", &format!("127.0.0.1:{}", clients[0])]);
     let said = doctor.output().expect("it can be started").stdout;
     let said = String::from_utf8(said).expect("text");
-    for broker in [1000, 2000, 3000] {
-        let words = format!("broker {broker} has the same time as this machine");
+    for node in 1..=3 {
+        let words = format!("node {node} has the same time as this machine");
         assert!(said.contains(&words), "{said}");
     }
 }
@@ -79,6 +79,46 @@ fn inspect(nodes: &Nodes, node: usize, flags: &[&str]) -> String {
     let output = command.output().expect("it can be started");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
+}
+
+/// Waits until `/readyz` of the first node is 503 for this reason.
+fn await_not_ready(nodes: &Nodes, reason: &str) {
+    let at = SocketAddr::from(([127, 0, 0, 1], nodes.ports[2][0]));
+    wait_for(reason, || {
+        let (code, page) = get(at, "/readyz").ok()?;
+        (code == 503 && page.contains(reason)).then_some(())
+    });
+}
+
+/// `config set` changes all nodes, or says which it leaves out.
+fn check_config_scopes(nodes: &Nodes) {
+    let config = |words: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+        command.arg("config").args(words.split(' '));
+        command.arg(format!(
+            "--bootstrap-server=127.0.0.1:{}",
+            nodes.ports[0][1]
+        ));
+        let output = command.output().expect("it can be started");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+    };
+
+    let one = config("set --broker-id 2 log.retention.ms=2d");
+    let all = config("set --all-brokers log.retention.ms=1d");
+
+    assert!(
+        one.contains("only this one of 3 nodes was changed"),
+        "{one}"
+    );
+    assert!(
+        all.contains("node 2 keeps its own log.retention.ms"),
+        "{all}"
+    );
+    wait_for("the value for all brokers on another node", || {
+        let described = config("describe --broker-id 3000");
+        described.contains(" 86400000 ").then_some(())
+    });
 }
 
 #[test]
@@ -101,6 +141,7 @@ fn a_node_that_waits_for_others_names_them_to_status_and_doctor() {
         assert!(said.contains(&words), "{said}");
         assert!(found.contains(&words), "{found}");
     }
+    await_not_ready(&nodes, "waits for other nodes; no link to node 2, node 3");
 }
 
 #[test]
@@ -120,6 +161,13 @@ fn a_cluster_tells_who_leads_it_who_is_missing_since_when_and_each_disk_tells_it
     nodes.produce(0, 100);
     check_metrics(&nodes);
     check_clocks(&nodes);
+    check_config_scopes(&nodes);
+    let healthy = nodes.try_to("cluster status --wait 60s", "");
+    assert!(
+        healthy
+            .expect("it is healthy")
+            .contains("may stop now: 1, 2, 3.")
+    );
 
     nodes.kill(2);
     let seen = wait_for("a node that is missed", || {
@@ -141,6 +189,11 @@ fn a_cluster_tells_who_leads_it_who_is_missing_since_when_and_each_disk_tells_it
         "in sync: orders 0-5",
     ] {
         assert!(text.contains(words), "{text}");
+    }
+
+    for flag in ["--check", "--wait 300ms"] {
+        let failure = nodes.try_to(&format!("cluster status {flag}"), "");
+        assert!(failure.expect_err(flag).contains("node 3 is missing"));
     }
 
     nodes.stop(0);
@@ -172,4 +225,25 @@ fn check_disk(nodes: &Nodes) {
         text.contains("replica sets") && text.contains("(quorum)"),
         "{text}"
     );
+}
+
+#[test]
+fn without_a_majority_a_node_is_not_ready_and_a_script_can_wait_for_the_others() {
+    let mut nodes = Nodes::start("cluster-minority");
+    let wait = |nodes: &Nodes| nodes.try_to("cluster status --wait 60s", "");
+    wait(&nodes).expect("it forms");
+
+    nodes.kill(1);
+    nodes.kill(2);
+
+    await_not_ready(&nodes, "cut off from the metadata quorum");
+    let mut check = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+    check.args(["cluster", "status", "--check", "--bootstrap-server"]);
+    let checked = check
+        .arg(format!("127.0.0.1:{}", nodes.ports[0][0]))
+        .output();
+    assert_eq!(checked.expect("it can be started").status.code(), Some(1));
+    nodes.begin(1);
+    nodes.begin(2);
+    wait(&nodes).expect("it recovers");
 }

@@ -104,7 +104,7 @@ fn a_replica_that_differs_is_named_and_one_that_is_down_has_another_exit_code() 
         "reason": "the records differ",
     });
     assert_eq!((code, &report["faults"]), (1, &json!([fault])));
-    let line = "orders partition 0, offsets 1 to 1, nodes 1000 2000 against node 3000: the records";
+    let line = "orders partition 0, offsets 1 to 1, nodes 1 2 against node 3: the records";
     let (_, text) = verify(&nodes, &[]);
     assert!(text.contains(line), "{text}");
     assert_eq!(complete_report(&nodes, &["--topic", "other"]).0, 0);

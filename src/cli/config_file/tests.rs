@@ -235,7 +235,7 @@ fn a_value_that_can_not_be_read_is_refused_with_what_is_easily_overlooked() {
             "log.retention.hours=\n",
             "; it is empty: leave the key out for the default",
         ),
-        ("log.retention.hours=7d\n", "from -1 to 2147483647"),
+        ("log.retention.hours=90m\n", "from -1 to 2147483647"),
     ] {
         let entries = properties::parse(text).expect("properties");
         let refusal = apply(&entries, Manner::Kafkas, &mut BrokerConfig::default());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::aborted::Aborted;
+use super::newest::Newest;
 use super::record::write_record;
 use crate::base::limits::BATCH_BYTES_MAX;
 use crate::cli::arguments::{Consume, Format, IsolationLevel, Output};
@@ -43,6 +44,8 @@ pub struct Reader<'a> {
     is_held: bool,
     /// Whether who watches was told what we wait for.
     is_explained: bool,
+    /// During `scan`: takes the records, which are not printed then.
+    scanned: Option<Newest>,
 }
 
 impl<'a> Reader<'a> {
@@ -68,6 +71,7 @@ impl<'a> Reader<'a> {
             is_idle: false,
             is_held: false,
             is_explained: false,
+            scanned: None,
         }
     }
 
@@ -161,11 +165,21 @@ impl<'a> Reader<'a> {
         cluster.after(round)
     }
 
+    /// Reads to the end, and adds the records to `newest` instead of printing them.
+    pub fn scan(&mut self, cluster: &mut Cluster, newest: Newest) -> Result<Newest, Failure> {
+        self.scanned = Some(newest);
+        while !self.is_done() {
+            self.round(cluster, &mut std::io::sink())?;
+        }
+        Ok(self.scanned.take().expect("it was set above"))
+    }
+
     /// What we wait for.
     fn explanation(&self) -> String {
         let options = self.options;
         let topic = &options.topic;
         let has_begin = options.from_beginning || options.offset.is_some() || options.at.is_some();
+        let has_begin = has_begin || options.last.is_some();
         match &options.group {
             Some(group) if self.next.is_empty() => {
                 format!("Other members of {group} read all of {topic}: waiting for one to leave.")
@@ -316,7 +330,10 @@ impl<'a> Reader<'a> {
             if self.has_enough() {
                 return Ok(false);
             }
-            write_record(format, partition, &record, out).map_err(unwritten)?;
+            match &mut self.scanned {
+                Some(newest) => newest.add(partition, (record.timestamp, record.offset)),
+                None => write_record(format, partition, &record, out).map_err(unwritten)?,
+            }
             self.printed += 1;
             self.next.insert(partition, record.offset + 1);
         }

@@ -238,6 +238,7 @@ fn quick_start(address: SocketAddr, talk: Talk) -> Result<(), Failure> {
         from_beginning: true,
         offset: None,
         at: None,
+        last: None,
         group: None,
         partition: None,
         max_messages: Some(lines.len() as u64),

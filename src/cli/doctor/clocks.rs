@@ -17,15 +17,16 @@ const APART_MS_MAX: u64 = 300;
 /// first start.
 pub fn look(area: &'static str, listen: &str) -> Vec<Finding> {
     let all = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let asked = Client::connect(listen).and_then(|mut client| client.call(&all));
-    let Ok((_, metadata)) = asked else {
+    let asked = Client::connect(listen);
+    let asked = asked.and_then(|mut client| Ok((client.node_numbers(), client.call(&all)?)));
+    let Ok((numbers, (_, metadata))) = asked else {
         return Vec::new();
     };
     let brokers = metadata.brokers.iter();
     let findings = brokers.filter_map(|broker| {
         let id = broker.node_id.0;
         let apart = apart(id, &address_of(&broker.host, broker.port)).ok()??;
-        Some(finding(area, id, apart))
+        Some(finding(area, numbers.of(id), apart))
     });
     findings.collect()
 }
@@ -54,12 +55,12 @@ fn outside(told: i64, from: i64, until: i64) -> u64 {
     told.abs_diff(told.clamp(from, until.max(from)))
 }
 
-fn finding(area: &'static str, id: i32, apart_ms: u64) -> Finding {
+fn finding(area: &'static str, node: i32, apart_ms: u64) -> Finding {
     let ok = |found: String| Finding::ok(area, "clock", found);
     match apart_ms {
-        ..=APART_MS_MAX => ok(format!("broker {id} has the same time as this machine")),
+        ..=APART_MS_MAX => ok(format!("node {node} has the same time as this machine")),
         _ => ok(format!(
-            "the clocks of broker {id} and of this machine differ by {}.{} s",
+            "the clocks of node {node} and of this machine differ by {}.{} s",
             apart_ms / 1_000,
             apart_ms % 1_000 / 100
         ))

@@ -110,11 +110,7 @@ pub fn at(
 ) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
     let mut cluster = Cluster::connect(bootstrap_server, topic, false)?;
     let mut places = Places::at(timestamp, cluster.partitions());
-    while !places.wanted.is_empty() {
-        let mut round = Round::default();
-        places.ask(&mut cluster, &mut round)?;
-        cluster.after(round)?;
-    }
+    places.find_all(&mut cluster)?;
     Ok(places.named(topic))
 }
 
@@ -150,6 +146,16 @@ impl Places {
         let found = self.found.into_iter();
         let named = found.map(|(number, offset)| ((topic.to_owned(), number), offset));
         named.collect()
+    }
+
+    /// Asks until every offset is found, and waits for leaders that are away.
+    pub fn find_all(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
+        while !self.wanted.is_empty() {
+            let mut round = Round::default();
+            self.ask(cluster, &mut round)?;
+            cluster.after(round)?;
+        }
+        Ok(())
     }
 
     /// Asks each leader once. Where nothing is as young as the timestamp, the end is wanted next.

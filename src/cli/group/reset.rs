@@ -35,8 +35,8 @@ pub struct Reset {
     #[arg(long, value_name = "N")]
     pub to_offset: Option<i64>,
     /// To the first record of that time or later: 2026-11-22T18:30:00Z, 2026-11-22 (UTC, if no zone
-    /// is given), or milliseconds since 1970.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// is given), milliseconds since 1970, or -5m for five minutes ago.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     pub to_datetime: Option<i64>,
     /// By N records forward, or back if N is negative; the group must have offsets there.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use crate::cli::node_numbers::NodeNumbers;
 use crate::wire::messages::metadata_response::MetadataResponsePartition;
 
 /// Stretches of partitions that people are shown; programs get all.
@@ -17,6 +18,7 @@ pub struct Partitions(BTreeMap<String, Vec<i32>>);
 /// What is wrong with which partitions. Each is named once: under the worst that is true of it.
 #[derive(Debug, Default)]
 pub struct Lacking {
+    pub numbers: NodeNumbers,
     leaderless: Partitions,
     /// Fewer replicas are in sync than the topic's minimum.
     below: Partitions,
@@ -121,6 +123,7 @@ impl fmt::Display for Lacking {
             }
         }
         for (node, partitions) in &self.alone {
+            let node = self.numbers.of(*node);
             writeln!(
                 f,
                 "  with one replica, so they depend on node {node}: {partitions}"

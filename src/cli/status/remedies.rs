@@ -10,7 +10,7 @@ impl Status {
                     f,
                     "Node {} has fewer than the {count} shards that partitions are on, and gets no \
                      replicas of those: start it with --cores {count}, and without --shards.",
-                    node.id
+                    self.numbers.of(node.id)
                 )?;
             }
         }
@@ -29,7 +29,7 @@ impl Status {
                 "Most nodes have lost their data, and are not taken in by themselves. Give them \
                  their disks back; or stop node {}, and run 'thalweg cluster recover' on its data \
                  directory.",
-                self.told_by
+                self.numbers.of(self.told_by)
             )?;
         }
         Ok(())

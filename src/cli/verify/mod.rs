@@ -55,9 +55,9 @@ pub fn run(options: &Verify) -> Result<u8, Failure> {
     let metadata = describe(&mut client, &options.topics)?;
     let mut run = Run {
         servers: &options.broker.bootstrap_server,
+        report: Report::new(client.node_numbers()),
         client,
         nodes: Nodes::new(&metadata, options.rate),
-        report: Report::default(),
     };
     hint("Reading every replica; --rate sets how fast.");
     let ends = run.nodes.ends(&metadata.topics);

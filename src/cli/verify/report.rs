@@ -5,6 +5,7 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::compare::{Finding, Kind, Outcome};
+use crate::cli::node_numbers::NodeNumbers;
 use crate::cli::{FAILED, TRY_AGAIN};
 use crate::wire::messages::metadata_response::MetadataResponsePartition;
 
@@ -13,6 +14,7 @@ const NOT_COMPARED_LINES_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub struct Report {
+    numbers: NodeNumbers,
     partitions: usize,
     /// Partitions with one replica: only their checksums are verified.
     unreplicated: usize,
@@ -28,9 +30,17 @@ struct Entry {
     topic: String,
     partition: i32,
     finding: Finding,
+    numbers: NodeNumbers,
 }
 
 impl Report {
+    pub fn new(numbers: NodeNumbers) -> Self {
+        Self {
+            numbers,
+            ..Self::default()
+        }
+    }
+
     pub fn add(&mut self, topic: &str, partition: &MetadataResponsePartition, outcome: Outcome) {
         self.partitions += 1;
         self.unreplicated += usize::from(partition.replica_nodes.len() < 2);
@@ -44,6 +54,7 @@ impl Report {
                 topic: topic.to_owned(),
                 partition: partition.partition_index,
                 finding,
+                numbers: self.numbers,
             });
         }
     }
@@ -152,8 +163,8 @@ impl fmt::Display for Entry {
         for (place, group) in nodes.iter().enumerate() {
             let before = if place == 0 { "," } else { " against" };
             let noun = if group.len() == 1 { "node" } else { "nodes" };
-            let ids: Vec<String> = group.iter().map(i32::to_string).collect();
-            write!(f, "{before} {noun} {}", ids.join(" "))?;
+            let numbers = self.numbers.join(group.iter().copied(), " ");
+            write!(f, "{before} {noun} {numbers}")?;
         }
         write!(f, ": {}", self.describe().1)
     }

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 
 use crate::runtime::ConnectionId;
+use crate::shard::clients::callers::OWN_SOFTWARE;
 use crate::shard::connection::client_library::Library;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
+use crate::wire::codes::BROKER_IDS_OF_NODES;
 use crate::wire::later::{Earlier, Meant};
 use crate::wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
@@ -77,6 +79,10 @@ impl Shard {
         }
         if !bad {
             self.announce_features(&mut response, context.to.version);
+        }
+        if name.as_str() == OWN_SOFTWARE {
+            let tags = &mut response.unknown_tagged_fields;
+            tags.insert(BROKER_IDS_OF_NODES, Bytes::new());
         }
         let frame = reply::encode(context.to, &response);
         self.send_reply(context, frame.map(|frame| vec![frame]));

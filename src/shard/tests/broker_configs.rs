@@ -156,6 +156,11 @@ const REFUSED: &[Refused<'_>] = &[
         "Cannot update these configs dynamically: Set(num.partitions)",
     ),
     (
+        "1000",
+        &[("log.retention.hours", SET, Some("5"))],
+        "or set log.retention.ms, which takes effect at once",
+    ),
+    (
         "7",
         &[("log.retention.ms", SET, Some("5"))],
         "expected 1000 or empty string",

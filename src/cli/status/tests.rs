@@ -1,0 +1,188 @@
+use super::*;
+use crate::wire::messages::describe_quorum_response::ReplicaState;
+
+fn brokers(missing: i32) -> Vec<DescribeClusterBroker> {
+    let broker = |id: i32| {
+        DescribeClusterBroker::default()
+            .with_broker_id(id.into())
+            .with_is_fenced(id == missing)
+    };
+    [1, 2, 3].map(broker).to_vec()
+}
+
+fn partition(leader: i32, replicas: &[i32], in_sync: &[i32]) -> MetadataResponsePartition {
+    let ids = |ids: &[i32]| ids.iter().map(|id| (*id).into()).collect();
+    MetadataResponsePartition::default()
+        .with_leader_id(leader.into())
+        .with_replica_nodes(ids(replicas))
+        .with_isr_nodes(ids(in_sync))
+}
+
+#[test]
+fn any_node_may_stop_while_all_is_in_sync_and_none_after_one_is_gone() {
+    let whole = [partition(1, &[1, 2, 3], &[1, 2, 3])];
+    let status = Status::of(&brokers(0), whole.iter().map(|one| (2, one)));
+    assert_eq!(status.may_stop(), [1, 2, 3]);
+
+    let lacking = [partition(1, &[1, 2, 3], &[1, 2])];
+    let status = Status::of(&brokers(3), lacking.iter().map(|one| (2, one)));
+    assert_eq!((status.lacking, status.below), (1, 0));
+    assert!(status.may_stop().is_empty());
+
+    // Its leader was killed a moment ago, and no other node leads it yet.
+    let leaderless = [partition(-1, &[1, 2, 3], &[1, 2, 3])];
+    let status = Status::of(&brokers(0), leaderless.iter().map(|one| (2, one)));
+    assert!(status.may_stop().is_empty());
+
+    // The third has no vote yet.
+    let mut status = Status::of(&brokers(0), whole.iter().map(|one| (2, one)));
+    status.voters = vec![1, 2];
+    assert_eq!(status.may_stop(), [3]);
+
+    let brave = Status::of(&brokers(0), lacking.iter().map(|one| (1, one)));
+    assert_eq!(brave.may_stop(), [1, 2, 3]);
+}
+
+#[test]
+fn who_leads_the_metadata_and_since_when_a_node_is_missing_is_told_where_it_is_known() {
+    let mut status = Status::of(&brokers(3), [].into_iter());
+    assert!(!status.to_string().contains("since"), "{status}");
+    let heard = |id: i32, at: i64| {
+        ReplicaState::default()
+            .with_replica_id(id.into())
+            .with_last_fetch_timestamp(at)
+    };
+    let voters = vec![heard(1, 1_797_940_260_000), heard(3, 1_797_940_260_999)];
+    let quorum = Quorum::default()
+        .with_leader_id(2.into())
+        .with_current_voters(voters);
+
+    status.learn(&quorum);
+
+    let text = status.to_string();
+    assert!(
+        text.contains("missing since 2026-12-22T11:51:00Z"),
+        "{text}"
+    );
+    assert!(text.contains("Node 2 leads the metadata."), "{text}");
+    assert_eq!(status.nodes[&1].missing_since, None);
+    status.learn(&Quorum::default().with_leader_id((-1).into()));
+    assert!(status.to_string().contains("No node leads"), "{status}");
+    assert!(status.may_stop().is_empty());
+}
+
+#[test]
+fn a_node_that_has_lost_the_majority_says_so_and_whom_it_reaches() {
+    let states = [1, 2, 3].map(|id: i32| ReplicaState::default().with_replica_id(id.into()));
+    let quorum = Quorum::default()
+        .with_leader_id((-1).into())
+        .with_current_voters(states.to_vec());
+    let told = |missing: &[i32]| {
+        let mut brokers = brokers(0);
+        for broker in &mut brokers {
+            broker.is_fenced = missing.contains(&broker.broker_id.0);
+        }
+        let mut status = Status::of(&brokers, [].into_iter());
+        status.told_by = 1;
+        status.learn(&quorum);
+        status.to_string()
+    };
+
+    let alone = told(&[2, 3]);
+    let elects = told(&[3]);
+
+    assert!(
+        alone.contains("Node 1, which tells this, has lost the majority"),
+        "{alone}"
+    );
+    assert!(alone.contains("reaches no other node"), "{alone}");
+    assert!(!elects.contains("majority"), "{elects}");
+    assert!(elects.contains("reaches only 2: the other"), "{elects}");
+}
+
+#[test]
+fn a_node_whose_disk_takes_nothing_is_there_and_says_so() {
+    let mut brokers = brokers(0);
+    let tags = &mut brokers[1].unknown_tagged_fields;
+    tags.insert(DISK_IN_TROUBLE, bytes::Bytes::new());
+
+    let status = Status::of(&brokers, [].into_iter()).to_string();
+
+    assert_eq!(
+        status.matches("its disk takes nothing").count(),
+        1,
+        "{status}"
+    );
+}
+
+#[test]
+fn while_one_node_alone_votes_it_must_stay_and_is_named() {
+    let mut brokers = brokers(0);
+    for broker in &mut brokers[1..] {
+        let tags = &mut broker.unknown_tagged_fields;
+        tags.insert(WITHOUT_VOTE, bytes::Bytes::new());
+    }
+    let mut status = Status::of(&brokers, [].into_iter());
+    status.voters = vec![1];
+
+    let text = status.to_string();
+
+    assert_eq!(text.matches("there, without a vote").count(), 2, "{text}");
+    assert!(text.contains("Only node 1 votes"), "{text}");
+    assert_eq!(status.may_stop(), [2, 3]);
+}
+
+#[test]
+fn a_node_with_the_only_replica_of_a_partition_must_stay() {
+    let mixed = [
+        partition(1, &[1, 2, 3], &[1, 2, 3]),
+        partition(2, &[2], &[2]),
+        partition(-1, &[3], &[]),
+    ];
+
+    let status = Status::of(&brokers(0), mixed.iter().map(|one| (2, one)));
+
+    assert_eq!(status.may_stop(), [1, 3]);
+    assert_eq!((status.lacking, status.below), (1, 1));
+    assert!(
+        status.to_string().contains("may stop now: 1, 3"),
+        "{status}"
+    );
+}
+
+#[test]
+fn a_cluster_is_healthy_only_with_a_controller_all_nodes_and_all_replicas_in_sync() {
+    let problems = |missing, leader, in_sync: &[i32]| {
+        let only = partition(leader, &[1, 2, 3], in_sync);
+        Status::of(&brokers(missing), [(2, &only)].into_iter()).problems()
+    };
+    let lacking = "partitions that lack a replica in sync: 1";
+    let below = "partitions that can not be written with acks=all: 1";
+
+    assert!(problems(0, 1, &[1, 2, 3]).is_empty());
+    assert_eq!(problems(0, 1, &[1, 2]), [lacking]);
+    assert_eq!(problems(0, -1, &[1, 2, 3]), [below]);
+    assert_eq!(problems(3, 1, &[1]), ["node 3 is missing", below, lacking]);
+    let mut headless = Status::of(&brokers(0), [].into_iter());
+    headless.learn(&Quorum::default().with_leader_id((-1).into()));
+    assert_eq!(headless.problems(), ["no node leads the metadata"]);
+}
+
+#[test]
+fn a_node_without_a_vote_is_a_problem_unless_the_number_of_nodes_leaves_it_none() {
+    for (count, voters, expected) in [(3, 3, 0), (3, 2, 1), (3, 1, 2), (2, 1, 0), (4, 3, 0)] {
+        let node = |id| Node {
+            id,
+            is_there: true,
+            is_without_vote: id > voters,
+            ..Node::default()
+        };
+        let status = Status {
+            nodes: (1..=count).map(|id| (id, node(id))).collect(),
+            voters: (1..=voters).collect(),
+            ..Status::default()
+        };
+
+        assert_eq!(status.problems().len(), expected, "{voters} of {count}");
+    }
+}
