@@ -6,6 +6,7 @@ use std::fs;
 
 use super::*;
 use crate::cli::data_dir::{DataDir, Wanted};
+use crate::shard::{Addresses, Manifest};
 
 /// Apache Kafka's example for combined mode.
 const COMBINED: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller \
@@ -194,4 +195,22 @@ fn a_mounted_file_overrides_the_images_volume_unless_only_that_holds_data() {
     assert_eq!(check(&used, "log.dirs=/file", "LOG_DIRS=/var"), "/var");
     assert_eq!(check(&used, "log.dirs=/file", ""), used);
     assert_eq!(check(&used, &format!("log.dirs={other}"), ""), other);
+}
+
+#[test]
+fn shards_expect_other_nodes_on_the_controller_listeners_port_and_dial_the_voters() {
+    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+    let free = free.expect("a free port");
+    let variables = format!("{COMBINED} LISTENERS=PLAINTEXT://:9092,CONTROLLER://{free}");
+    let list = start(&variables)
+        .expect("settings")
+        .peers
+        .expect("a cluster");
+
+    let bound = list.bind(1).expect("the port is free");
+
+    assert_eq!(bound.listeners.addresses(), [free]);
+    let manifest = Manifest::new(NodeId(2), "cluster".to_owned(), &[1]);
+    let config = bound.config(&Addresses::of_one("localhost", 9092), &manifest);
+    assert_eq!((config.port, config.peers[1].port), (free.port(), 9093));
 }
