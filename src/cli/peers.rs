@@ -48,14 +48,15 @@ impl Secrets {
     fn of(file: &[u8]) -> Self {
         let whole = file.trim_ascii();
         let lines = whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-        let is_text = |line: &[u8]| {
-            let line = line
-                .strip_prefix(ClusterConfig::BYTE_ORDER_MARK)
-                .unwrap_or(line);
-            line.iter().all(|byte| matches!(byte, b' '..=b'~'))
+        let is_text = |line: &[u8]| line.iter().all(|byte| matches!(byte, b' '..=b'~'));
+        let is_marked_text = |line: &[u8]| {
+            is_text(
+                line.strip_prefix(ClusterConfig::BYTE_ORDER_MARK)
+                    .unwrap_or(line),
+            )
         };
         match lines.collect::<Vec<_>>()[..] {
-            [own, other] if is_text(own) && is_text(other) => Self {
+            [own, other] if is_marked_text(own) && is_text(other) => Self {
                 own: own.to_vec(),
                 other: Some(other.to_vec()),
             },
@@ -437,7 +438,7 @@ mod tests {
         }
         let marked = ("\u{feff}one".as_bytes().to_vec(), Some(two));
         assert_eq!(secrets("\u{feff}one\r\ntwo\r\n".as_bytes()), marked);
-        for whole in [&b"\x01\n\xff"[..], b"a\nb\nc"] {
+        for whole in [&b"\x01\n\xff"[..], b"a\nb\nc", "a\n\u{feff}".as_bytes()] {
             assert_eq!(secrets(whole), (whole.to_vec(), None));
         }
     }

@@ -7,6 +7,7 @@ use sha2::Sha256;
 use crate::base::NodeId;
 use crate::base::limits::GREETING_BYTES_MAX;
 use crate::cluster::quorum::{In, Out};
+use crate::shard::config::cluster::ClusterConfig;
 
 /// The first bytes of a link, and the version of all that follows.
 const MAGIC: u32 = 0x4857_4701;
@@ -138,7 +139,11 @@ pub fn prove(secret: &[u8], speaker: &Hello, other: &Hello) -> Proof {
 
 /// Compares in constant time.
 pub fn is_proven(secret: &[u8], speaker: &Hello, other: &Hello, proof: &[u8]) -> bool {
-    mac(secret, speaker, other).verify_slice(proof).is_ok()
+    // A node proves its file as it is written, so either side may have the byte-order mark.
+    let mark = ClusterConfig::BYTE_ORDER_MARK;
+    let plain = secret.strip_prefix(mark).unwrap_or(secret);
+    let proves = |secret: &[u8]| mac(secret, speaker, other).verify_slice(proof).is_ok();
+    proves(plain) || proves(&[mark, plain].concat())
 }
 
 fn mac(secret: &[u8], speaker: &Hello, other: &Hello) -> Hmac<Sha256> {
@@ -162,6 +167,21 @@ mod tests {
             has_quorum: true,
             cluster: "c".to_owned(),
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_does_not_make_another_secret() {
+        let (one, two) = (hello(1, 5), hello(2, 6));
+        let is_accepted = |proven: &str, own: &str| {
+            let proof = prove(proven.as_bytes(), &one, &two);
+            is_proven(own.as_bytes(), &one, &two, &proof)
+        };
+
+        assert!(is_accepted("\u{feff}secret", "secret"));
+        assert!(is_accepted("secret", "\u{feff}secret"));
+        assert!(is_accepted("\u{feff}secret", "\u{feff}secret"));
+        assert!(!is_accepted("\u{feff}other", "secret"));
+        assert!(!is_accepted("", "\u{feff}secret"));
     }
 
     #[test]
