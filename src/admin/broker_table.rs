@@ -61,7 +61,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "controller.listener.names",
         List,
-        "Listeners of these names are not opened: there are no controllers.",
+        "Listeners of these names are for other nodes, not for clients. A single node opens none.",
     )
     .default(""),
     key(

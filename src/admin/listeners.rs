@@ -185,7 +185,7 @@ fn advertised<'a>(
 }
 
 /// The items of a list that are for clients, as `HOST:PORT` or `NAME://HOST:PORT`, each name once.
-/// Those that `controller.listener.names` has are for none: there are no controllers.
+/// Those that `controller.listener.names` has are for other nodes.
 fn items<'a>(
     text: &'a str,
     broker: &BrokerConfig,

@@ -53,6 +53,8 @@ struct Told {
     peers: Vec<Peer>,
     own: Option<NodeId>,
     secret_file: Option<String>,
+    /// The configuration file declares all listeners PLAINTEXT and names no secret.
+    needs_no_secret: bool,
 }
 
 /// Everything about the other nodes; nothing if none are named. `listen`: where this node's broker
@@ -66,6 +68,7 @@ pub fn look(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
     };
     let file = told.secret_file.as_deref();
     let (mut findings, secrets) = match peers::secrets(file, &told.peers) {
+        Err(_) if told.needs_no_secret => (vec![unprotected()], Some(peers::Secrets::default())),
         Ok(secrets) => (file.map(kept).into_iter().collect(), Some(secrets)),
         Err(why) => (vec![no_secret(&why, file)], None),
     };
@@ -110,6 +113,9 @@ impl Told {
         Ok(Some(Self {
             peers: list,
             own,
+            needs_no_secret: flags.peers.is_none()
+                && file.is_none()
+                && peers::needs_no_secret(&broker),
             secret_file: file.or(broker.given("peer.secret.file").map(str::to_owned)),
         }))
     }
@@ -138,6 +144,16 @@ fn kept(file: &str) -> Finding {
             "others can read or change {file} (mode {mode:o}), and with it join the cluster"
         ))
         .but(State::Advice, [format!("chmod {allowed:o} {file}")]),
+    }
+}
+
+/// The broker starts with such a configuration, so this is only advice.
+fn unprotected() -> Finding {
+    let why = "all listeners are PLAINTEXT and peer.secret.file is not set: any process that \
+               reaches a node can join the cluster";
+    Finding {
+        state: State::Advice,
+        ..no_secret(why, None)
     }
 }
 
@@ -324,5 +340,42 @@ fn finding(peer: &Peer, asked: Result<Shown, Trouble>) -> Finding {
             State::Problem,
             ["sha256sum FILE    # on both; then copy one to the other".to_owned()],
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_secret_is_a_problem_only_where_the_broker_needs_one() {
+        let bound = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+        let [one, two, listen] = bound.map(|it| it.local_addr().expect("it is bound").port());
+        let name = format!("thalweg-doctor-{}.properties", std::process::id());
+        let file = std::env::temp_dir().join(name);
+        let state = |protocol: &str| {
+            // `127.1` is loopback to the resolver, but counts as the name of another machine.
+            let text = format!(
+                "controller.quorum.voters=1@127.1:{one},2@127.1:{two}\n\
+                 listeners=PLAINTEXT://:{listen},C://:{one}\ncontroller.listener.names=C\n\
+                 listener.security.protocol.map=C:{protocol}\n"
+            );
+            std::fs::write(&file, text).expect("a file");
+            let flags = PeerFlags {
+                peers: None,
+                node_id: Some(1),
+                peer_secret_file: None,
+                config: Some(file.clone()),
+            };
+            let findings = look(&flags, &format!("127.0.0.1:{listen}")).expect("findings");
+            let secret = findings.iter().find(|it| it.what == "secret");
+            secret.map(|it| it.state)
+        };
+
+        assert_eq!(state("PLAINTEXT"), Some(State::Advice));
+        assert_eq!(state("SSL"), Some(State::Problem));
+        std::fs::remove_file(&file).expect("ours");
     }
 }
