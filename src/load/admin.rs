@@ -9,19 +9,23 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::batch::ProducerId;
+use super::error::may_pass;
 use super::form::{Form, Offered};
 use super::frame::CLIENT_ID;
 use super::records::KeySpread;
 use super::route::{Global, Numbering, Route};
+use super::sender::{CONNECT_WITHIN, set_timeout};
 use super::{LoadError, Plan};
 use crate::wire::client;
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::wire::messages::create_topics_response::CreatableTopicResult;
 use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::metadata_response::MetadataResponseBroker;
 use crate::wire::messages::{
-    ApiVersionsRequest, CreateTopicsRequest, DeleteTopicsRequest, InitProducerIdRequest,
-    ListOffsetsRequest, MetadataRequest, MetadataResponse, TopicName,
+    ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
+    DeleteTopicsResponse, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest,
+    MetadataResponse, TopicName,
 };
 use crate::wire::{ErrorCode, StrBytes};
 
@@ -36,9 +40,10 @@ const TOPICS_AT_ONCE: u32 = 1_000;
 /// The client name by which a broker may know us.
 const SOFTWARE: &str = "thalweg-loadgen";
 const NO_LEADER: i32 = -1;
+/// Asks CreateTopics for the cluster's default replication factor.
+const DEFAULT_FACTOR: i16 = -1;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const UNKNOWN_TOPIC: i16 = 3;
-const NOT_LEADER: i16 = 6;
 
 /// The timestamp that asks ListOffsets for the end.
 pub(super) const LATEST: i64 = -1;
@@ -65,9 +70,7 @@ impl Admin {
         stream
             .set_nodelay(true)
             .map_err(LoadError::socket("setting TCP_NODELAY"))?;
-        stream
-            .set_read_timeout(Some(within))
-            .map_err(LoadError::socket("setting a time-out"))?;
+        set_timeout(&stream, within)?;
         let offered = greet(&mut stream)?;
         Ok(Self {
             address,
@@ -75,6 +78,17 @@ impl Admin {
             next_id: 0,
             offered,
         })
+    }
+
+    /// Gives up on a broker that does not answer ApiVersions `within` this time, but allows later
+    /// requests the usual time.
+    pub(super) fn connect_if_responsive(
+        address: SocketAddr,
+        within: Duration,
+    ) -> Result<Self, LoadError> {
+        let admin = Self::connect_within(address, within)?;
+        set_timeout(&admin.stream, ANSWER_WITHIN)?;
+        Ok(admin)
     }
 
     /// The form of requests that this broker takes; an error if it takes none.
@@ -93,7 +107,7 @@ impl Admin {
         let request = InitProducerIdRequest::default().with_producer_id((-1).into());
         // The default is an empty name, which asks for transactions.
         let request = request.with_transactional_id(None).with_producer_epoch(-1);
-        let reply = self.ask(&request, 4)?;
+        let reply = self.ask_with_retries(&request, 4, |it| it.error_code)?;
         match reply.error_code {
             0 => Ok(ProducerId {
                 id: reply.producer_id.0,
@@ -111,12 +125,16 @@ impl Admin {
         for some in chunks(plan.topics) {
             let reply = self.describe(plan, some)?;
             for topic in reply.topics.iter().filter(|it| !it.partitions.is_empty()) {
+                let mut factors = topic.partitions.iter().map(|it| it.replica_nodes.len());
+                let lacks_replicas =
+                    plan.is_replicated() && factors.any(|it| it < usize::from(plan.replicas));
                 let why = match topic.partitions.len() == plan.partitions as usize {
                     _ if !plan.keep_topic => {
                         "is there already, and would be deleted after the run: name another, or \
                          say --keep-topic to write into it"
                     }
                     false => "is there already, with another number of partitions (--partitions)",
+                    true if lacks_replicas => "is there already, with fewer replicas (--replicas)",
                     true => continue,
                 };
                 let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
@@ -127,8 +145,18 @@ impl Admin {
         Ok(())
     }
 
-    /// Makes the plan's topics and waits until every partition has a leader, and all its replicas.
+    /// Makes the plan's topics and waits until every partition has a leader, and all its replicas
+    /// on live brokers are in sync.
     pub fn create_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
+        self.create_topics_with(plan, Some(plan.replicas))
+    }
+
+    /// The same with this replication factor, or with the cluster's default.
+    pub(super) fn create_topics_with(
+        &mut self,
+        plan: &Plan,
+        factor: Option<u16>,
+    ) -> Result<(), LoadError> {
         let text = |it: &String| StrBytes::from_string(it.clone());
         let config = |(name, value): &(String, String)| {
             CreatableTopicConfig::default()
@@ -139,21 +167,25 @@ impl Admin {
             CreatableTopic::default()
                 .with_name(topic_name(&plan.topic_name(index)))
                 .with_num_partitions(plan.partitions as i32)
-                .with_replication_factor(plan.replicas as i16)
+                .with_replication_factor(factor.map_or(DEFAULT_FACTOR, |it| it as i16))
                 .with_configs(plan.configs.iter().map(config).collect())
         };
         for some in chunks(plan.topics) {
             let request = CreateTopicsRequest::default()
                 .with_topics(some.map(wanted).collect())
                 .with_timeout_ms(TIMEOUT_MS);
-            for topic in self.ask(&request, 5)?.topics {
-                if !matches!(topic.error_code, 0 | TOPIC_ALREADY_EXISTS) {
-                    let code = topic.error_code;
-                    return Err(LoadError::Refused {
-                        request: "CreateTopics",
+            let code = |it: &CreateTopicsResponse| creation_error(it).map_or(0, |it| it.error_code);
+            if let Some(topic) = creation_error(&self.ask_with_retries(&request, 5, code)?) {
+                let (request, code) = ("CreateTopics", topic.error_code);
+                let message = topic.error_message.as_ref().filter(|it| !it.is_empty());
+                return Err(match message.map(ToString::to_string) {
+                    Some(message) => LoadError::RefusedWithMessage {
+                        request,
                         code,
-                    });
-                }
+                        message,
+                    },
+                    None => LoadError::Refused { request, code },
+                });
             }
         }
         let started = Instant::now();
@@ -168,15 +200,15 @@ impl Admin {
         Ok(())
     }
 
+    /// Deletes those of the plan's topics that exist.
     pub fn delete_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
         for some in chunks(plan.topics) {
             let names = some.map(|it| topic_name(&plan.topic_name(it))).collect();
             let request = DeleteTopicsRequest::default()
                 .with_topic_names(names)
                 .with_timeout_ms(TIMEOUT_MS);
-            let codes = self.ask(&request, 4)?.responses;
-            let mut codes = codes.iter().map(|it| it.error_code);
-            if let Some(code) = codes.find(|it| *it != 0) {
+            let code = deletion_error(&self.ask_with_retries(&request, 4, deletion_error)?);
+            if code != 0 {
                 return Err(LoadError::Refused {
                     request: "DeleteTopics",
                     code,
@@ -186,8 +218,8 @@ impl Admin {
         Ok(())
     }
 
-    /// The leader of each partition. A broker that leads everything is reached at the plan's
-    /// address, whatever it advertises.
+    /// The leader of each partition. A broker that is alone and leads everything is reached at the
+    /// address of this connection, whatever it advertises.
     pub(super) fn route(
         &mut self,
         plan: &Plan,
@@ -201,9 +233,10 @@ impl Admin {
         let mut ids: Vec<i32> = leaders.led_by.clone();
         ids.sort_unstable();
         ids.dedup();
-        let addresses = match ids.len() {
-            1 => vec![plan.address],
-            _ => ids
+        let is_alone = ids.len() == 1 && has_one_endpoint(&leaders.brokers);
+        let addresses = match is_alone {
+            true => vec![self.address],
+            false => ids
                 .iter()
                 .map(|id| leaders.address(*id))
                 .collect::<Result<_, _>>()?,
@@ -218,9 +251,9 @@ impl Admin {
             spread,
             numbering,
         );
-        Ok(match ids.len() {
-            1 if plan.replicas == 1 => route,
-            _ => route.among(leaders.brokers()?),
+        Ok(match is_alone {
+            true => route,
+            false => route.among(leaders.brokers()?),
         })
     }
 
@@ -291,7 +324,8 @@ impl Admin {
     }
 
     /// Where each of these partitions ends or begins now. Kafka names a leader before that leader
-    /// knows it: so it is asked again until it does. A plan that follows leaders finds others.
+    /// knows it: so it is asked again until it does. A replicated partition may have a new
+    /// leader instead, which the caller must find.
     pub(super) fn places_of(
         &mut self,
         plan: &Plan,
@@ -320,8 +354,10 @@ impl Admin {
         loop {
             match self.ends_now(&request, numbering)? {
                 Ok(ends) => return Ok(ends),
-                Err(NOT_LEADER | UNKNOWN_TOPIC)
-                    if !plan.follows() && started.elapsed() < LEADERS_WITHIN =>
+                Err(code)
+                    if may_pass(code)
+                        && !plan.is_replicated()
+                        && started.elapsed() < LEADERS_WITHIN =>
                 {
                     thread::sleep(LOOK_EVERY);
                 }
@@ -355,6 +391,23 @@ impl Admin {
         Ok(Ok(ends))
     }
 
+    /// Repeats the request while `code` finds a retriable error in the response, for up to 60 s.
+    pub(super) fn ask_with_retries<R: client::Message>(
+        &mut self,
+        request: &R,
+        version: i16,
+        code: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, LoadError> {
+        let started = Instant::now();
+        loop {
+            let response = self.ask(request, version)?;
+            if !may_pass(code(&response)) || started.elapsed() > LEADERS_WITHIN {
+                return Ok(response);
+            }
+            thread::sleep(LOOK_EVERY);
+        }
+    }
+
     pub(super) fn ask<R: client::Message>(
         &mut self,
         request: &R,
@@ -376,9 +429,9 @@ struct Leaders {
 }
 
 impl Leaders {
-    /// Whether each partition has all its replicas.
+    /// Whether each partition has all its replicas in sync, or as many as there are live brokers.
     fn are_whole(&self, plan: &Plan) -> bool {
-        plan.replicas == 1 || self.in_sync >= usize::from(plan.replicas)
+        !plan.is_replicated() || self.in_sync >= usize::from(plan.replicas).min(self.brokers.len())
     }
 
     fn brokers(&self) -> Result<Vec<SocketAddr>, LoadError> {
@@ -393,17 +446,39 @@ impl Leaders {
     }
 }
 
+/// Whether all these brokers are one process. Thalweg may list each shard as a broker.
+pub(super) fn has_one_endpoint(brokers: &[MetadataResponseBroker]) -> bool {
+    let mut pairs = brokers.windows(2);
+    pairs.all(|it| it[0].host == it[1].host && it[0].port == it[1].port)
+}
+
 pub(super) fn address_of(host: &str, port: u16) -> Result<SocketAddr, LoadError> {
-    let mut found = (host, port)
+    let found: Vec<SocketAddr> = (host, port)
         .to_socket_addrs()
-        .map_err(LoadError::socket("finding a broker by its advertised name"))?;
+        .map_err(LoadError::socket("finding a broker by its advertised name"))?
+        .collect();
     // A name may have addresses of both families: the first that answers is used, as clients do.
-    let answers = |it: &SocketAddr| TcpStream::connect_timeout(it, ANSWER_WITHIN).is_ok();
-    let first = found.next();
-    let other = first.filter(answers).or_else(|| found.find(answers));
-    other
-        .or(first)
-        .ok_or(LoadError::Reply("a broker without an address"))
+    let answers = |it: &&SocketAddr| TcpStream::connect_timeout(it, CONNECT_WITHIN).is_ok();
+    let answering = match found.len() {
+        1 => None,
+        _ => found.iter().find(answers),
+    };
+    let address = answering.or(found.first()).copied();
+    address.ok_or(LoadError::Reply("a broker without an address"))
+}
+
+/// The first topic that does not exist after this response.
+fn creation_error(response: &CreateTopicsResponse) -> Option<&CreatableTopicResult> {
+    let mut topics = response.topics.iter();
+    topics.find(|it| !matches!(it.error_code, 0 | TOPIC_ALREADY_EXISTS))
+}
+
+/// The error code of the first topic that still exists after this response, or 0.
+fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
+    let mut codes = response.responses.iter().map(|it| it.error_code);
+    codes
+        .find(|it| !matches!(*it, 0 | UNKNOWN_TOPIC))
+        .unwrap_or(0)
 }
 
 /// Introduces us on a new connection: some brokers show more leaders to clients that are known to

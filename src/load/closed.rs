@@ -16,13 +16,13 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
 use super::LoadError;
-use super::follow::{find_leader, goes_on, reply_within};
+use super::follow::{connect_lane, find_leader, goes_on, reply_within};
 use super::frame::Encoder;
 use super::measure::{Phase, Tally};
 use super::reader::Reader;
 use super::replies::Frame;
 use super::route::Lane;
-use super::sender::{Job, Places, ProducerEnd, connect, encoder, stamp};
+use super::sender::{Job, Places, ProducerEnd, encoder, stamp};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 const EVENTS_MAX: usize = 256;
@@ -225,7 +225,7 @@ impl<'a> Producer<'a> {
 
 impl<'a> Link<'a> {
     fn first(job: &Job<'a>, lane: Lane) -> Result<Self, LoadError> {
-        let stream = connect(job.route.address(lane))?;
+        let stream = connect_lane(job, lane)?;
         let frames = encoder(job, lane, job.plan.in_flight as usize)?;
         Self::new(job, stream, frames)
     }

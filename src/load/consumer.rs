@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use super::LoadError;
 use super::band::Band;
-use super::follow::{find_leader, goes_on};
+use super::follow::{connect_leader, find_leader, goes_on};
 use super::form::Form;
 use super::frame::{push_header, set_length};
 use super::ledger::Reading;
 use super::measure::{Phase, Side, Tally};
 use super::reader::Reader;
 use super::replies::{Depth, Frame};
-use super::route::Numbering;
+use super::route::{Leader, Numbering};
 use super::sender::{Job, connect};
 use super::sink::Sink;
 use crate::wire::batch::Codec;
@@ -102,6 +103,7 @@ pub fn consume(job: &Job<'_>, assignment: Assignment<'_>) -> ConsumerEnd {
 
 pub struct Consumer<'a> {
     job: Job<'a>,
+    leader: &'a Leader,
     stream: TcpStream,
     reader: Reader,
     pub sink: Sink<'a>,
@@ -128,7 +130,10 @@ impl<'a> Consumer<'a> {
     pub fn new(job: &Job<'a>, assignment: Assignment<'a>) -> Result<Self, LoadError> {
         let leader = job.route.leaders.get(assignment.leader as usize);
         let leader = leader.ok_or(LoadError::Reply("a partition without a leader"))?;
-        let stream = connect(leader.address)?;
+        let stream = match assignment.partitions[..] {
+            [only] => connect_leader(job, leader.address(), only.partition)?,
+            _ => connect(leader.address())?,
+        };
         let reader = Reader::of(&stream, RECEIVE_BUFFER_BYTES)?;
         let count = assignment.partitions.len();
         let window = assignment.window as usize;
@@ -140,6 +145,7 @@ impl<'a> Consumer<'a> {
         let indices: Vec<usize> = (0..count).collect();
         Ok(Self {
             job: *job,
+            leader,
             stream,
             reader,
             sink: Sink::new(job, assignment.partitions),
@@ -160,20 +166,30 @@ impl<'a> Consumer<'a> {
 
     /// Reads on from the next leader when the last one is gone, or leads no more.
     fn follow(&mut self, tally: &mut Tally<'_>) -> Result<(), LoadError> {
-        loop {
-            let ended = self.run(tally);
-            match (&ended, &self.sink.places[..]) {
-                // Who follows reads one partition.
-                (Err(error), [place]) if goes_on(self.job.plan, error, tally.silence()) => {
-                    let brokers = &self.job.route.brokers;
-                    self.stream = find_leader(self.job.plan, brokers, place.partition)?;
-                    self.reader = Reader::of(&self.stream, RECEIVE_BUFFER_BYTES)?;
-                    self.asked.clear();
-                    self.groups = VecDeque::from([vec![0]]);
-                }
-                _ => return ended,
-            }
+        while let Err(error) = self.run(tally) {
+            self.recover(error, tally.silence())?;
         }
+        Ok(())
+    }
+
+    /// Connects to the current leader after `error`, or returns the error if it ends the run.
+    /// `silence` is the time since the last good response.
+    fn recover(&mut self, error: LoadError, silence: Duration) -> Result<(), LoadError> {
+        let plan = self.job.plan;
+        // A consumer that follows leaders reads one partition.
+        let partition = match self.sink.places[..] {
+            [only] if goes_on(plan, &error, silence) => only.partition,
+            _ => return Err(error),
+        };
+        self.stream = find_leader(plan, &self.job.route.brokers, partition)?;
+        if let Ok(address) = self.stream.peer_addr() {
+            self.leader.set_address(address);
+        }
+        self.reader = Reader::of(&self.stream, RECEIVE_BUFFER_BYTES)?;
+        self.sink.refused = None;
+        self.asked.clear();
+        self.groups = VecDeque::from([vec![0]]);
+        Ok(())
     }
 
     pub fn run(&mut self, tally: &mut Tally<'_>) -> Result<(), LoadError> {
@@ -320,15 +336,25 @@ impl<'a> Consumer<'a> {
 
     /// Asks for the first group; the answer waits at the broker until there is something.
     pub fn ask(&mut self) -> Result<(), LoadError> {
-        self.ask_next().map(|_| ())
+        let started = Instant::now();
+        while let Err(error) = self.ask_next() {
+            self.recover(error, started.elapsed())?;
+        }
+        Ok(())
     }
 
     /// Receives what was asked for, and asks again, until `wanted` records have come.
     pub fn receive(&mut self, wanted: u64) -> Result<u64, LoadError> {
-        let mut got = 0;
-        for _ in 0..EMPTY_POLLS_MAX {
-            self.read_reply()?;
+        let started = Instant::now();
+        let (mut got, mut polls) = (0, 0);
+        while polls < EMPTY_POLLS_MAX {
+            let read = self.read_reply();
+            // Batches count even if the rest of their response was lost: the position has moved.
             got += self.sink.reply_records;
+            match read {
+                Ok(()) => polls += 1,
+                Err(error) => self.recover(error, started.elapsed())?,
+            }
             self.groups
                 .extend(self.asked.pop_front().map(|asked| asked.group));
             if got >= wanted {

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::admin::{Admin, LEADERS_WITHIN, LOOK_EVERY, address_of, ask};
-use super::route::{Global, Numbering};
-use super::sender::{Job, connect};
+use super::error::may_pass;
+use super::follow::{ask_cluster, reply_within};
+use super::route::{Global, Numbering, Route};
+use super::sender::{Job, connect_within, set_timeout};
 use super::{LoadError, Plan};
-use crate::wire::ErrorCode;
 use crate::wire::StrBytes;
 use crate::wire::client;
 use crate::wire::membership::{self, RANGE};
@@ -25,6 +26,7 @@ use crate::wire::messages::{
     DeleteGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
     LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
 };
+use crate::wire::{ApiKey, ErrorCode};
 
 const SESSION: Duration = Duration::from_secs(10);
 const REBALANCE: Duration = Duration::from_secs(20);
@@ -57,34 +59,26 @@ pub struct Given {
 /// A connection to the coordinator of one group, and our member id there.
 pub struct Coordinator<'a> {
     plan: &'a Plan,
+    route: &'a Route,
     group: String,
-    stream: TcpStream,
+    /// None until the coordinator has been found, and again when it may have moved.
+    stream: Option<TcpStream>,
     next_id: i32,
     member_id: String,
     generation: i32,
 }
 
 impl<'a> Coordinator<'a> {
-    pub fn find(job: &Job<'a>, group: &str) -> Result<Self, LoadError> {
-        let plan = job.plan;
-        let found = Admin::connect(plan.address)?.coordinator(group)?;
-        // A broker that leads everything is reached at the plan's address.
-        let address = match job.route.leaders.len() {
-            1 => plan.address,
-            _ => found,
-        };
-        let stream = connect(address)?;
-        stream
-            .set_read_timeout(Some(ANSWER_WITHIN))
-            .map_err(LoadError::socket("setting a time-out"))?;
-        Ok(Self {
-            plan,
+    pub fn new(job: &Job<'a>, group: &str) -> Self {
+        Self {
+            plan: job.plan,
+            route: job.route,
             group: group.to_string(),
-            stream,
+            stream: None,
             next_id: 0,
             member_id: String::new(),
             generation: -1,
-        })
+        }
     }
 
     /// Takes part in the next generation. None: it was over before it began.
@@ -248,7 +242,8 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    /// Asks again while the coordinator loads its groups or is just being made one.
+    /// Repeats the request after a retriable error, for up to 60 s. After a lost connection it
+    /// does so only in a run that can outlive a broker.
     fn ask<R: client::Message>(
         &mut self,
         request: &R,
@@ -257,17 +252,46 @@ impl<'a> Coordinator<'a> {
     ) -> Result<R::Response, LoadError> {
         let started = Instant::now();
         loop {
-            self.next_id += 1;
-            let reply = ask(&mut self.stream, self.next_id, request, version)?;
-            let waits = matches!(
-                ErrorCode::from_i16(code(&reply)),
-                Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator)
-            );
-            if !waits || started.elapsed() > LEADERS_WITHIN {
-                return Ok(reply);
+            let reply = self.ask_once(request, version);
+            let is_retriable = match &reply {
+                Ok(reply) => may_pass(code(reply)),
+                Err(error) => self.plan.is_replicated() && error.may_pass(),
+            };
+            if !is_retriable || started.elapsed() > LEADERS_WITHIN {
+                return reply;
             }
+            // Another broker may be the coordinator now.
+            self.stream = None;
             thread::sleep(LOOK_EVERY);
         }
+    }
+
+    fn ask_once<R: client::Message>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, LoadError> {
+        let mut stream = self.stream.take().map_or_else(|| self.connect(), Ok)?;
+        // These two responses wait for the other members.
+        let within = match [ApiKey::JoinGroup as i16, ApiKey::SyncGroup as i16].contains(&R::KEY) {
+            true => ANSWER_WITHIN,
+            false => reply_within(self.plan),
+        };
+        set_timeout(&stream, within)?;
+        self.next_id += 1;
+        let reply = ask(&mut stream, self.next_id, request, version)?;
+        self.stream = Some(stream);
+        Ok(reply)
+    }
+
+    fn connect(&self) -> Result<TcpStream, LoadError> {
+        let found = ask_cluster(self.plan, self.route, |it| it.coordinator(&self.group))?;
+        // A broker that is alone is reached at the route's address, whatever it advertises.
+        let address = match self.route.brokers[..] {
+            [only] => only,
+            _ => found,
+        };
+        connect_within(address, reply_within(self.plan))
     }
 
     fn by_topic(&self, places: &[(Global, i64)]) -> Vec<(TopicName, Vec<(i32, i64)>)> {
@@ -291,24 +315,9 @@ impl Admin {
     /// has none for a while.
     pub(super) fn coordinator(&mut self, group: &str) -> Result<SocketAddr, LoadError> {
         let request = FindCoordinatorRequest::default().with_key(text(group));
-        let started = Instant::now();
-        loop {
-            let reply = self.ask(&request, 2)?;
-            match reply.error_code {
-                0 => return address_of(reply.host.as_str(), reply.port as u16),
-                code if code == ErrorCode::CoordinatorNotAvailable as i16
-                    && started.elapsed() < LEADERS_WITHIN =>
-                {
-                    thread::sleep(LOOK_EVERY)
-                }
-                code => {
-                    return Err(LoadError::Refused {
-                        request: "FindCoordinator",
-                        code,
-                    });
-                }
-            }
-        }
+        let reply = self.ask_with_retries(&request, 2, |it| it.error_code)?;
+        refused("FindCoordinator", reply.error_code)?;
+        address_of(reply.host.as_str(), reply.port as u16)
     }
 
     /// Deletes groups that have no members any more.

@@ -2,14 +2,18 @@
 //!
 //! The fetch waits at the broker before the batch is sent, as a consumer at the tail does.
 
+use std::net::TcpStream;
+
 use super::LoadError;
 use super::closed::read_answers;
 use super::consumer::{Assignment, Consumer, ConsumerEnd, Place};
+use super::follow::{connect_lane, find_leader, goes_on};
+use super::frame::Encoder;
 use super::measure::{Phase, Tally};
 use super::reader::Reader;
 use super::replies::{Depth, Frame};
 use super::route::Lane;
-use super::sender::{Job, Places, ProducerEnd, connect, encoder, send};
+use super::sender::{Job, Places, ProducerEnd, encoder, send};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 
@@ -67,21 +71,14 @@ fn run(
     received: &mut Tally<'_>,
 ) -> Result<(), LoadError> {
     let lane = places.lane;
-    let mut stream = connect(job.route.address(lane))?;
-    let mut reader = Reader::of(&stream, REPLY_BUFFER_BYTES)?;
-    let mut frames = encoder(job, lane, 1)?;
+    let mut producer = Producer::new(job, lane)?;
     let records = job.request_records(lane);
-    let mut next_id = 0;
     let mut measured = 0;
     while job.shared.phase() != Phase::Stop && job.quota.is_none_or(|quota| measured < quota) {
         consumer.ask()?;
         let measuring = job.shared.phase() == Phase::Measure;
-        let id = next_id;
         let begun = job.shared.now_ns();
-        send(&mut stream, &mut frames, places, &mut next_id)?;
-        let frame = Frame::begin(&mut reader, job.form);
-        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        let good = read_answers(frame, id, places, sent)?;
+        let good = producer.produce(places, sent)?;
         let now = job.shared.now_ns();
         let batch_bytes = job.cargo.batch_bytes;
         if sent.reply(now, good * u64::from(job.cargo.records), good * batch_bytes) {
@@ -97,4 +94,62 @@ fn run(
         measured += if measuring { records } else { 0 };
     }
     Ok(())
+}
+
+/// A producer with one request in flight.
+struct Producer<'a> {
+    job: Job<'a>,
+    stream: TcpStream,
+    reader: Reader,
+    frames: Encoder<'a>,
+    next_id: i32,
+}
+
+impl<'a> Producer<'a> {
+    fn new(job: &Job<'a>, lane: Lane) -> Result<Self, LoadError> {
+        let stream = connect_lane(job, lane)?;
+        Ok(Self {
+            job: *job,
+            reader: Reader::of(&stream, REPLY_BUFFER_BYTES)?,
+            stream,
+            frames: encoder(job, lane, 1)?,
+            next_id: 0,
+        })
+    }
+
+    /// Sends the next request, again to a new leader if necessary. Returns how many of its batches
+    /// were accepted.
+    fn produce(&mut self, places: &mut Places<'_>, sent: &mut Tally<'_>) -> Result<u64, LoadError> {
+        let Job { plan, route, .. } = self.job;
+        loop {
+            match self.exchange(places, sent) {
+                Err(error) if goes_on(plan, &error, sent.silence()) => {}
+                answered => return answered,
+            }
+            // The request of a producer that follows leaders has one batch.
+            places.go_back(1);
+            sent.repeat(1);
+            self.stream = find_leader(plan, &route.brokers, places.lane.leader)?;
+            self.reader = Reader::of(&self.stream, REPLY_BUFFER_BYTES)?;
+        }
+    }
+
+    fn exchange(
+        &mut self,
+        places: &mut Places<'_>,
+        sent: &mut Tally<'_>,
+    ) -> Result<u64, LoadError> {
+        let id = self.next_id;
+        send(
+            &mut self.stream,
+            &mut self.frames,
+            places,
+            &mut self.next_id,
+        )?;
+        // The whole response first: a batch must not count as answered and then be resent.
+        let arrived = self.reader.await_frame();
+        let frame = arrived.and_then(|()| Frame::begin(&mut self.reader, self.job.form));
+        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
+        read_answers(frame, id, places, sent)
+    }
 }

@@ -24,6 +24,12 @@ pub enum LoadError {
     Topic { name: String, why: &'static str },
     /// The broker answered a request about topics with a Kafka error code.
     Refused { request: &'static str, code: i16 },
+    /// The same, with the broker's error message.
+    RefusedWithMessage {
+        request: &'static str,
+        code: i16,
+        message: String,
+    },
     /// The broker does not have a request in the version that is needed.
     Version {
         api: ApiKey,
@@ -44,7 +50,7 @@ impl LoadError {
     pub(super) fn may_pass(&self) -> bool {
         match self {
             Self::Socket { .. } | Self::Unreachable { .. } => true,
-            Self::Refused { code, .. } => may_pass(*code),
+            Self::Refused { code, .. } | Self::RefusedWithMessage { code, .. } => may_pass(*code),
             Self::Plan(_)
             | Self::Topic { .. }
             | Self::Version { .. }
@@ -60,6 +66,14 @@ impl LoadError {
 
     pub(super) fn unreachable(address: SocketAddr) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Unreachable { address, error }
+    }
+}
+
+/// Kafka's name for an error code and its number, such as `MESSAGE_TOO_LARGE (Kafka error 10)`.
+pub fn error_name(code: i16) -> String {
+    match ErrorCode::from_i16(code) {
+        Some(known) => format!("{known} (Kafka error {code})"),
+        None => format!("Kafka error {code}"),
     }
 }
 
@@ -83,7 +97,15 @@ impl fmt::Display for LoadError {
             Self::Unreachable { address, error } => write!(f, "connecting to {address}: {error}"),
             Self::Topic { name, why } => write!(f, "topic {name} {why}"),
             Self::Refused { request, code } => {
-                write!(f, "the broker refused {request}: Kafka error {code}")
+                write!(f, "the broker refused {request}: {}", error_name(*code))
+            }
+            Self::RefusedWithMessage {
+                request,
+                code,
+                message,
+            } => {
+                let name = error_name(*code);
+                write!(f, "the broker refused {request}: {name}: {message}")
             }
             Self::Version { api, has, needed } => match has {
                 Some((least, most)) => write!(

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::admin::{Admin, EARLIEST, LATEST, LEADERS_WITHIN, LOOK_EVERY, address_of};
 use super::records::KeySpread;
-use super::route::{Global, Numbering, Route};
-use super::sender::{REPLY_WITHIN, connect_within};
+use super::route::{Global, Lane, Numbering, Route};
+use super::sender::{Job, REPLY_WITHIN, connect_within, set_timeout};
 use super::{LoadError, Plan};
 use crate::wire::ErrorCode;
 
@@ -23,6 +23,8 @@ pub const IN_FLIGHT_MAX: usize = 5;
 const RETRY_WAIT: Duration = Duration::from_millis(5);
 /// A broker that is asked who leads.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// The same for a broker that is asked anything else: after this time the next one is tried.
+const GREETING_WITHIN: Duration = Duration::from_secs(3);
 /// Another leads long before.
 const TROUBLE_MAX: Duration = Duration::from_secs(30);
 
@@ -35,7 +37,7 @@ impl Admin {
     ) -> Result<Route, LoadError> {
         let by_leader = self.route(plan, spread)?;
         let all: Vec<Global> = (0..plan.all_partitions() as u32).collect();
-        let address = |it: &Global| by_leader.leaders[by_leader.leader_of(*it) as usize].address;
+        let address = |it: &Global| by_leader.leaders[by_leader.leader_of(*it) as usize].address();
         let addresses: Vec<SocketAddr> = all.iter().map(address).collect();
         let numbering = Numbering::of(plan);
         let route = Route::new(plan.all_producers(), &addresses, &all, spread, numbering);
@@ -76,6 +78,27 @@ pub fn goes_on(plan: &Plan, error: &LoadError, silence: Duration) -> bool {
     plan.follows() && error.may_pass() && silence < TROUBLE_MAX
 }
 
+/// A producer's first connection. The leader may have changed since the route was made.
+pub fn connect_lane(job: &Job<'_>, lane: Lane) -> Result<TcpStream, LoadError> {
+    // In the route of a plan that follows leaders, a leader's index is its only partition.
+    connect_leader(job, job.route.address(lane), lane.leader)
+}
+
+/// A connection to `address`, which led `partition` last, or to the new leader if that fails and
+/// the plan follows leaders.
+pub fn connect_leader(
+    job: &Job<'_>,
+    address: SocketAddr,
+    partition: Global,
+) -> Result<TcpStream, LoadError> {
+    match connect_within(address, reply_within(job.plan)) {
+        Err(error) if goes_on(job.plan, &error, Duration::ZERO) => {
+            find_leader(job.plan, &job.route.brokers, partition)
+        }
+        connected => connected,
+    }
+}
+
 /// A connection to the leader of a partition, whoever that is now.
 pub fn find_leader(
     plan: &Plan,
@@ -93,7 +116,8 @@ pub fn find_leader(
         let leader = guide.and_then(|mut guide| guide.leader(plan, partition));
         match leader.and_then(|address| connect_within(address, ANSWER_WITHIN)) {
             Err(error) if error.may_pass() && begun.elapsed() < TROUBLE_MAX => {}
-            done => return done,
+            Err(error) => return Err(error),
+            Ok(stream) => return set_timeout(&stream, SILENCE_MAX).map(|()| stream),
         }
     }
 }
@@ -109,7 +133,7 @@ pub fn begins(plan: &Plan, route: &Route) -> Result<Vec<i64>, LoadError> {
 }
 
 fn offsets(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, LoadError> {
-    match plan.follows() {
+    match plan.is_replicated() {
         false => offsets_of(plan, route, timestamp),
         // Others may lead since the run began.
         true => ask_any(&route.brokers, |guide| {
@@ -126,7 +150,10 @@ fn offsets_of(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, Lo
         let led: Vec<Global> = all
             .filter(|it| route.leader_of(*it) == index as u32)
             .collect();
-        let mut admin = Admin::connect(leader.address)?;
+        let mut admin = match plan.is_replicated() {
+            true => Admin::connect_if_responsive(leader.address(), GREETING_WITHIN)?,
+            false => Admin::connect(leader.address())?,
+        };
         for (partition, end) in admin.places_of(plan, &led, timestamp)? {
             if let Some(place) = ends.get_mut(partition as usize) {
                 *place = end;
@@ -134,6 +161,18 @@ fn offsets_of(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, Lo
         }
     }
     Ok(ends)
+}
+
+/// Asks any broker of the route if the run can outlive one, otherwise that of the plan.
+pub fn ask_cluster<T>(
+    plan: &Plan,
+    route: &Route,
+    mut ask: impl FnMut(&mut Admin) -> Result<T, LoadError>,
+) -> Result<T, LoadError> {
+    match plan.is_replicated() {
+        true => ask_any(&route.brokers, ask),
+        false => ask(&mut Admin::connect(plan.address)?),
+    }
 }
 
 /// Asks any of these brokers, and others while the trouble may pass.
@@ -145,7 +184,8 @@ pub fn ask_any<T>(
     let mut turns = brokers.iter().cycle();
     loop {
         let broker = turns.next().ok_or(LoadError::Reply("no broker is known"))?;
-        match Admin::connect(*broker).and_then(|mut admin| ask(&mut admin)) {
+        let connected = Admin::connect_if_responsive(*broker, GREETING_WITHIN);
+        match connected.and_then(|mut admin| ask(&mut admin)) {
             Err(error) if error.may_pass() && begun.elapsed() < LEADERS_WITHIN => {
                 thread::sleep(LOOK_EVERY);
             }

@@ -270,7 +270,9 @@ impl<'a> Tally<'a> {
         self.side.repeated += batches as u64;
     }
 
+    /// Counts a refused batch and stops the run, which can no longer give a result.
     pub fn error(&mut self, code: i16) {
+        self.shared.enter(Phase::Stop);
         *self.side.errors.entry(code).or_default() += 1;
     }
 

@@ -69,7 +69,7 @@ enum Ended {
 
 impl Member<'_> {
     fn run(&mut self) -> Result<(), LoadError> {
-        let mut coordinator = Coordinator::find(&self.job, &self.band.name)?;
+        let mut coordinator = Coordinator::new(&self.job, &self.band.name);
         while !self.band.is_over() && self.end.failure.is_none() {
             let Some(given) = coordinator.join()? else {
                 continue;

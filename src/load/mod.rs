@@ -30,6 +30,7 @@ mod reader;
 mod replies;
 
 pub mod admin;
+mod guarantees;
 pub mod in_turn;
 mod measure;
 pub mod process;
@@ -44,6 +45,7 @@ mod follow;
 mod groups;
 mod member;
 mod open;
+mod rate;
 mod sender;
 mod sink;
 mod verify;
@@ -53,8 +55,9 @@ pub mod run;
 #[cfg(test)]
 mod tests;
 
-pub use error::LoadError;
+pub use error::{LoadError, error_name};
 pub use groups::GroupOutcome;
+pub use guarantees::{Durability, Guarantees};
 pub use ledger::Verdict;
 pub use measure::{Latencies, Side};
 pub use plan::{Length, Plan, Workload};

@@ -12,13 +12,13 @@ use std::thread;
 use std::time::Duration;
 
 use super::closed::read_answers;
-use super::follow::{IN_FLIGHT_MAX, find_leader, goes_on, reply_within};
+use super::follow::{IN_FLIGHT_MAX, connect_lane, find_leader, goes_on, reply_within};
 use super::frame::Encoder;
 use super::measure::{Latencies, Phase, Tally, latencies};
 use super::reader::Reader;
 use super::replies::Frame;
 use super::route::{Lane, Route, Turn};
-use super::sender::{Job, Places, ProducerEnd, connect, encoder, send};
+use super::sender::{Job, Places, ProducerEnd, encoder, send};
 use super::{LoadError, Plan};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
@@ -69,13 +69,24 @@ impl<'a> Schedule<'a> {
 
     /// When the `record`-th record of `lane` is due.
     pub fn due_ns(&self, lane: Lane, record: u64) -> u64 {
-        let each = self.record_ns / self.route.share(lane);
+        let each = self.interval_ns(lane);
         // A producer's lanes take turns: all at once, and few requests a second, would be a burst
         // at the beginning and less than the rate after it.
         let turn = f64::from(lane.leader) / self.route.leaders.len() as f64;
         let stagger = self.stagger_ns * f64::from(lane.producer);
         let stagger = stagger + turn * each * self.request_records;
         self.start_ns.load(Ordering::Relaxed) + (stagger + each * record as f64) as u64
+    }
+
+    /// How many records of `lane` are due at `at_ns`.
+    pub fn records_due(&self, lane: Lane, at_ns: u64) -> u64 {
+        let since_first = at_ns.checked_sub(self.due_ns(lane, 0));
+        since_first.map_or(0, |ns| (ns as f64 / self.interval_ns(lane)) as u64 + 1)
+    }
+
+    /// The time between two records of `lane`.
+    fn interval_ns(&self, lane: Lane) -> f64 {
+        self.record_ns / self.route.share(lane)
     }
 
     /// Which record of its lane a producer's batch begins with.
@@ -114,7 +125,7 @@ fn produce_to_leaders(
     tally: &mut Tally<'_>,
 ) -> Result<(), LoadError> {
     let lane = promised.lane;
-    let mut stream = connect(job.route.address(lane))?;
+    let mut stream = connect_lane(job, lane)?;
     let mut frames = encoder(job, lane, 1)?;
     let mut measured = 0;
     loop {

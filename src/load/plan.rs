@@ -167,16 +167,30 @@ impl Plan {
         }
     }
 
-    /// Whether producers and consumers follow leaders that change, and producers repeat what was
-    /// not answered. Only those can whose batches have numbers: others would be there twice.
-    /// Members of groups do not.
+    /// Whether producers and consumers follow leaders that change, and producers resend what was
+    /// not answered.
     pub fn follows(&self) -> bool {
-        let lanes = u64::from(self.producers) * self.all_partitions();
+        self.is_replicated() && self.obstacle_to_following().is_none()
+    }
+
+    /// Whether a partition can get another leader when its broker fails.
+    pub(super) fn is_replicated(&self) -> bool {
         self.replicas > 1
-            && self.idempotent
-            && (self.workload == Workload::Produce
-                || self.workload == Workload::Both && !self.joins)
-            && lanes <= FOLLOWED_MAX
+    }
+
+    /// Why the producers cannot resend batches to a new leader, if they cannot.
+    pub(super) fn obstacle_to_following(&self) -> Option<&'static str> {
+        // An open loop limits its window by itself, but a backlog is produced in a closed loop.
+        let has_window = self.rate.is_none() || self.backlog.0 > 0;
+        if !self.idempotent {
+            Some("the producers are not idempotent")
+        } else if has_window && self.in_flight as usize > IN_FLIGHT_MAX {
+            Some("more than 5 requests are in flight")
+        } else if u64::from(self.producers) * self.all_partitions() > FOLLOWED_MAX {
+            Some("producers times partitions is more than 256")
+        } else {
+            None
+        }
     }
 
     /// Whether old records may be deleted while the run goes on.
@@ -249,11 +263,6 @@ impl Plan {
             "at least one producer, also to fill a topic",
         )?;
         self.check_groups()?;
-        refuse(
-            self.follows() && self.rate.is_none() && self.in_flight as usize > IN_FLIGHT_MAX,
-            "producers that repeat what a leader did not answer have at most 5 requests in flight, \
-             as in Kafka",
-        )?;
         refuse(
             u64::from(self.all_producers()) * self.all_partitions() > u64::from(u32::MAX),
             "more than 2^32 streams (producers times partitions)",

@@ -8,6 +8,7 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use super::Plan;
 use super::records::KeySpread;
@@ -50,10 +51,21 @@ pub struct Route {
 }
 
 pub struct Leader {
-    pub address: SocketAddr,
+    /// Replaced by a consumer that has found a new leader, so that later connections go there.
+    address: Mutex<SocketAddr>,
     order: Vec<Global>,
     /// How many different partitions the order has.
     partitions: u32,
+}
+
+impl Leader {
+    pub fn address(&self) -> SocketAddr {
+        *self.address.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set_address(&self, address: SocketAddr) {
+        *self.address.lock().unwrap_or_else(PoisonError::into_inner) = address;
+    }
 }
 
 impl Numbering {
@@ -125,7 +137,7 @@ impl Route {
                 .filter(|it| it.0 == index as u32 && !it.1.is_empty())
                 .count() as u32;
             leaders.push(Leader {
-                address: *address,
+                address: Mutex::new(*address),
                 order,
                 partitions,
             });
@@ -165,7 +177,7 @@ impl Route {
     }
 
     pub fn address(&self, lane: Lane) -> SocketAddr {
-        self.leaders[lane.leader as usize].address
+        self.leaders[lane.leader as usize].address()
     }
 
     /// A lane's share of the whole load.

@@ -13,9 +13,11 @@ use super::consumer::Place;
 use super::follow::{ask_any, begins, ends};
 use super::form::Form;
 use super::groups::{Gathered, GroupOutcome, GroupTask};
+use super::guarantees::Guarantees;
 use super::ledger::{Ledger, Reading, Verdict};
 use super::measure::{Latencies, Phase, Shared, Side};
 use super::open::Schedule;
+use super::rate::Measured;
 use super::route::Route;
 use super::sender::{Job, ProducerEnd, connect};
 use super::verify::verify;
@@ -70,6 +72,11 @@ pub struct Outcome {
     pub pace: Vec<(Duration, Duration)>,
     /// Records per second that the plan asks for.
     pub rate_wanted: Option<u64>,
+    /// The share of that rate that the producers kept, from 0 to 1. It is taken against their
+    /// schedule, so that the start and the end of a short run do not lower it.
+    pub rate_kept: Option<f64>,
+    /// Replicas, `acks` and durability, as the broker described them before the run.
+    pub guarantees: Option<Guarantees>,
     /// The results of groups that were joined.
     pub groups: Vec<GroupOutcome>,
     /// Consumers followed producers without a fixed rate. Their waits only show how fast records
@@ -127,6 +134,7 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
         };
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
+        let guarantees = Some(admin.guarantees(plan)?);
         let cargo = Cargo::new(plan, spread.as_ref(), route.leaders.len());
         let outcome = on_topics(plan, &cargo, &route, form, observer)?;
         Ok(Outcome {
@@ -135,6 +143,7 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
             batch_records: cargo.records,
             batch_bytes: ByteCount(cargo.batch_bytes),
             rate_wanted: plan.rate,
+            guarantees,
             is_chase: plan.workload == Workload::Both && plan.rate.is_none(),
             ..outcome
         })
@@ -147,7 +156,7 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
             admin.delete_topics(plan)?;
             admin.delete_groups(&groups)
         };
-        let deleted = match plan.follows() {
+        let deleted = match plan.is_replicated() {
             // The broker that was asked first may be gone.
             true => ask_any(&brokers, delete),
             false => delete(&mut admin),
@@ -204,7 +213,7 @@ fn live(
             plan.backlog,
             plan.producers..plan.all_producers(),
             observer,
-        ),
+        )?,
     };
     let (records, now) = (job.cargo.records, job.shared.now_ns());
     let schedule = plan
@@ -240,7 +249,7 @@ fn live(
         outcome.failure = outcome.failure.take().or(end.failure);
         readings.entry(group).or_default().absorb(end.reading);
     }
-    end_at_last_reply(&job, &conductor, &mut outcome);
+    close_measurement(&job, &conductor, &mut outcome);
     observer.stage("reading everything back");
     outcome.verdict = check(&job, &mut ledger, places)?;
     for reading in readings.into_values() {
@@ -251,19 +260,43 @@ fn live(
 
 /// Records of each lane, if that is what ends the run.
 fn quota(job: &Job<'_>) -> Option<u64> {
-    let lanes = job.route.lanes_of(0..job.plan.producers).len() as u64;
+    let lanes = match job.plan.workload {
+        Workload::EndToEnd => 1,
+        Workload::Produce | Workload::Both | Workload::Consume => {
+            job.route.lanes_of(0..job.plan.producers).len() as u64
+        }
+    };
     match job.plan.length {
         Length::Records(records) => Some(records.div_ceil(lanes)),
         Length::Time(_) => None,
     }
 }
 
-/// A counted run is over when its last reply has come.
-fn end_at_last_reply(job: &Job<'_>, conductor: &Conductor<'_>, outcome: &mut Outcome) {
+/// Sets the duration of the measured part, and how well an open loop kept its rate in it.
+fn close_measurement(job: &Job<'_>, conductor: &Conductor<'_>, outcome: &mut Outcome) {
+    let since = conductor.measuring_since;
+    // A counted run is over when its last reply has come.
     if matches!(job.plan.length, Length::Records(_)) {
         let last = Duration::from_nanos(outcome.produced.last_ns.max(outcome.consumed.last_ns));
-        outcome.elapsed = last.saturating_sub(conductor.measuring_since);
+        outcome.elapsed = last.saturating_sub(since);
     }
+    let Some(schedule) = job.schedule else {
+        return;
+    };
+    let lanes = job.route.lanes_of(0..job.plan.producers).into_iter();
+    let end_ns = match job.quota {
+        Some(_) => outcome.produced.last_ns,
+        None => (since + outcome.elapsed).as_nanos() as u64,
+    };
+    let measured = Measured {
+        schedule,
+        lanes: lanes.map(|it| (it, job.request_records(it))).collect(),
+        time: since.as_nanos() as u64..end_ns,
+    };
+    outcome.rate_kept = Some(match job.quota {
+        Some(quota) => measured.share_of_duration(quota),
+        None => measured.share_of_due(outcome.produced.records),
+    });
 }
 
 /// Groups were at the tail: every one is judged by itself, and the log too.
@@ -278,25 +311,24 @@ fn judge_groups(
     let mut outcome = std::mem::take(&mut conductor.outcome);
     let mut ledger = settle(job, std::mem::take(&mut gathered.produced), &mut outcome);
     for end in filled {
-        outcome.failure = outcome.failure.take().or(end.failure);
         ledger.streams.extend(end.streams);
     }
     outcome.consumed = std::mem::take(&mut gathered.consumed);
     outcome.failure = outcome.failure.take().or(gathered.failure.take());
-    end_at_last_reply(job, &conductor, &mut outcome);
+    close_measurement(job, &conductor, &mut outcome);
     observer.stage("reading everything back");
     outcome.verdict = check(job, &mut ledger, places)?;
     outcome.add_groups(gathered.judge(&ledger));
     Ok(outcome)
 }
 
-/// Sends this amount as fast as the broker takes it.
+/// Sends this amount as fast as the broker takes it. Fails if any batch was not accepted.
 fn fill(
     job: &Job<'_>,
     bytes: ByteCount,
     producers: Range<u32>,
     observer: &mut dyn Observer,
-) -> Vec<ProducerEnd> {
+) -> Result<Vec<ProducerEnd>, LoadError> {
     observer.stage("filling the topic");
     let batches = bytes.0.div_ceil(job.cargo.batch_bytes);
     let records = batches * u64::from(job.cargo.records);
@@ -308,7 +340,15 @@ fn fill(
         quota: Some(records.div_ceil(lanes.len() as u64)),
         ..*job
     };
-    thread::scope(|scope| join_producers(start_producers(scope, fill, lanes)))
+    let mut ends = thread::scope(|scope| join_producers(start_producers(scope, fill, lanes)));
+    let failure = ends.iter_mut().find_map(|end| {
+        let refusal = end.side.errors.keys().next().map(|&code| {
+            let request = "Produce";
+            LoadError::Refused { request, code }
+        });
+        end.failure.take().or(refusal)
+    });
+    failure.map_or(Ok(ends), Err)
 }
 
 fn acknowledged(job: &Job<'_>, ends: &[ProducerEnd]) -> u64 {
@@ -322,12 +362,8 @@ fn replay(
     places: &[Place],
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
-    let produced = fill(job, job.plan.fill, 0..job.plan.producers, observer);
-    let mut outcome = Outcome::default();
-    let mut ledger = settle(job, produced, &mut outcome);
-    if let Some(failure) = outcome.failure {
-        return Err(failure);
-    }
+    let produced = fill(job, job.plan.fill, 0..job.plan.producers, observer)?;
+    let mut ledger = settle(job, produced, &mut Outcome::default());
     observer.stage("checking what was filled in");
     let verdict = check(job, &mut ledger, places)?;
     let ends = ends(job.plan, job.route)?;
@@ -381,7 +417,7 @@ fn read_once(
 
 /// Judges what is there, wherever it is led now.
 fn check(job: &Job<'_>, ledger: &mut Ledger, places: &[Place]) -> Result<Verdict, LoadError> {
-    if !job.plan.follows() {
+    if !job.plan.is_replicated() {
         return check_at(job, ledger, places);
     }
     ask_any(&job.route.brokers, |admin| {

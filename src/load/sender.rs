@@ -11,6 +11,7 @@ use super::admin::{Admin, greet};
 use super::batch::Identity;
 use super::cargo::Cargo;
 use super::error::may_pass;
+use super::follow::ask_cluster;
 use super::form::Form;
 use super::frame::{Encoder, Load};
 use super::ledger::NOT_ACKNOWLEDGED;
@@ -25,7 +26,7 @@ use crate::base::limits::LOCAL_CONGESTION_CONTROL;
 pub const REPLY_WITHIN: Duration = Duration::from_secs(30);
 /// Small requests are sent together up to this size.
 const SEND_BYTES: usize = 256 << 10;
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+pub const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
 /// What every worker of a run is given.
 #[derive(Clone, Copy)]
@@ -173,12 +174,7 @@ pub fn connect_within(address: SocketAddr, within: Duration) -> Result<TcpStream
     stream
         .set_nodelay(true)
         .map_err(LoadError::socket("setting TCP_NODELAY"))?;
-    stream
-        .set_read_timeout(Some(within))
-        .map_err(LoadError::socket("setting a time-out"))?;
-    stream
-        .set_write_timeout(Some(within))
-        .map_err(LoadError::socket("setting a time-out"))?;
+    set_timeout(&stream, within)?;
     if address.ip().is_loopback() {
         let _ = SockRef::from(&stream).set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
     }
@@ -186,12 +182,20 @@ pub fn connect_within(address: SocketAddr, within: Duration) -> Result<TcpStream
     Ok(stream)
 }
 
+/// Sets how long a read or a write may block.
+pub fn set_timeout(stream: &TcpStream, within: Duration) -> Result<(), LoadError> {
+    stream
+        .set_read_timeout(Some(within))
+        .and_then(|()| stream.set_write_timeout(Some(within)))
+        .map_err(LoadError::socket("setting a time-out"))
+}
+
 /// Requests ready to be stamped: as many as one send may carry. An idempotent producer asks for
 /// its id first.
 pub fn encoder<'a>(job: &Job<'a>, lane: Lane, window: usize) -> Result<Encoder<'a>, LoadError> {
     let plan = job.plan;
     let producer = match plan.idempotent {
-        true => Some(Admin::connect(plan.address)?.producer_id()?),
+        true => Some(ask_cluster(plan, job.route, Admin::producer_id)?),
         false => None,
     };
     let batches = job.route.request_batches(lane, plan.request_batches);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::stub_groups::Groups;
+use super::stub_groups::{Groups, not_coordinator};
 use crate::base::crc::crc32c;
 use crate::load::batch::{
     COUNT_AT, HEAD_BYTES, LENGTH_AT, PRODUCER_AT, SEQUENCE_AT, SUM_AT, SUMMED_AT,
@@ -29,7 +29,7 @@ use crate::wire::messages::metadata_response::{
 };
 use crate::wire::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use crate::wire::messages::*;
-use crate::wire::{ApiSet, ReplyTo, Request, RequestHeader, reply, request};
+use crate::wire::{ApiKey, ApiSet, ReplyTo, Request, RequestHeader, reply, request};
 
 /// What is wrong with a broker, once, at the batch of this number (counted over all).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,13 @@ pub enum Lie {
     Elect(u64),
     /// No lie: keeps the batch, and closes the connection without an answer.
     HangUp(u64),
+    /// Refuses every batch with MESSAGE_TOO_LARGE.
+    TooLarge,
+    /// No lie: answers the first CreateTopics, InitProducerId and FindCoordinator with
+    /// COORDINATOR_LOAD_IN_PROGRESS.
+    Loading,
+    /// No lie: as `Elect`, but after this number of fetches that found records.
+    ElectAtFetch(u64),
     /// Refuses to say where partitions end.
     NoEnds,
     /// Takes this long for every fetch.
@@ -93,6 +100,10 @@ struct World {
     greeted: usize,
     /// The `acks` that producers asked for.
     acks: BTreeSet<i16>,
+    /// The API keys that were answered with COORDINATOR_LOAD_IN_PROGRESS.
+    loaded: BTreeSet<i16>,
+    /// The number of DeleteTopics requests.
+    deletions: usize,
 }
 
 /// One of the brokers, by its place among the ports.
@@ -101,6 +112,7 @@ struct Me(usize);
 
 #[derive(Default)]
 struct Partition {
+    replicas: i16,
     end: i64,
     /// The sequence that an idempotent producer's next batch must have.
     sequence: u32,
@@ -138,6 +150,8 @@ impl Stub {
             hangs_up: false,
             greeted: 0,
             acks: BTreeSet::new(),
+            loaded: BTreeSet::new(),
+            deletions: 0,
         }));
         let own = Arc::clone(&world);
         for (index, listener) in listeners.into_iter().enumerate() {
@@ -159,6 +173,16 @@ impl Stub {
     pub fn asked(&self) -> (usize, Vec<i16>) {
         let world = self.world.lock().unwrap();
         (world.greeted, world.acks.iter().copied().collect())
+    }
+
+    /// The address of the broker with this id.
+    pub fn broker(&self, id: usize) -> SocketAddr {
+        SocketAddr::new(self.address.ip(), self.world.lock().unwrap().ports[id])
+    }
+
+    /// The number of DeleteTopics requests so far.
+    pub fn deletions(&self) -> usize {
+        self.world.lock().unwrap().deletions
     }
 
     /// Of all topics that there are now.
@@ -192,6 +216,10 @@ fn serve(mut stream: TcpStream, me: Me, world: &Mutex<World>, groups: &Groups) -
 
 fn answer(to: ReplyTo, request: Request, me: Me, world: &Mutex<World>, groups: &Groups) -> Bytes {
     let locked = || world.lock().unwrap();
+    let is_coordinator = locked().leads(me, 0);
+    if let Some(refusal) = not_coordinator(to, &request).filter(|_| !is_coordinator) {
+        return refusal;
+    }
     let answer = match request {
         Request::ApiVersions(_) => {
             let mut world = locked();
@@ -204,23 +232,21 @@ fn answer(to: ReplyTo, request: Request, me: Me, world: &Mutex<World>, groups: &
         Request::ListOffsets(it) => reply::encode(to, &ends(&it, me, &locked())),
         Request::Produce(it) => reply::encode(to, &produce(&it, me, &mut locked())),
         Request::Fetch(it) => reply::encode(to, &fetch(&it, me, world)),
-        Request::DeleteTopics(it) => {
-            let is_left = |key: &(TopicName, i32)| !it.topic_names.contains(&key.0);
-            locked().partitions.retain(|key, _| is_left(key));
-            let deleted = it.topic_names.into_iter();
-            let deleted = deleted.map(|it| DeletableTopicResult::default().with_name(Some(it)));
-            let reply = DeleteTopicsResponse::default().with_responses(deleted.collect());
-            reply::encode(to, &reply)
-        }
+        Request::DeleteTopics(it) => reply::encode(to, &delete(it, &mut locked())),
+        Request::DescribeConfigs(_) => reply::encode(to, &DescribeConfigsResponse::default()),
         Request::InitProducerId(_) => {
             let given = InitProducerIdResponse::default().with_producer_id(7.into());
-            reply::encode(to, &given.with_producer_epoch(0))
+            let code = locked().loading_error(ApiKey::InitProducerId);
+            reply::encode(to, &given.with_producer_epoch(0).with_error_code(code))
         }
         Request::FindCoordinator(_) => {
-            let port = i32::from(locked().ports[0]);
+            // The leader of partition 0 coordinates all groups.
+            let mut world = locked();
+            let port = i32::from(world.ports[world.leader(0)]);
+            let code = world.loading_error(ApiKey::FindCoordinator);
             let host = StrBytes::from_static_str("127.0.0.1");
             let found = FindCoordinatorResponse::default().with_host(host);
-            reply::encode(to, &found.with_port(port))
+            reply::encode(to, &found.with_port(port).with_error_code(code))
         }
         Request::JoinGroup(it) => reply::encode(to, &groups.join(&it)),
         Request::SyncGroup(it) => reply::encode(to, &groups.sync(&it)),
@@ -255,21 +281,55 @@ impl World {
     }
 
     fn leader(&self, partition: i32) -> usize {
-        let elected = matches!(self.lie, Lie::Elect(at) if at <= self.batches);
+        let elected = matches!(self.lie, Lie::Elect(at) if at <= self.batches)
+            || matches!(self.lie, Lie::ElectAtFetch(at) if at <= self.fetched);
         (partition as usize + usize::from(elected)) % self.ports.len()
+    }
+
+    fn loading_error(&mut self, api: ApiKey) -> i16 {
+        let is_loading = self.lie == Lie::Loading && self.loaded.insert(api as i16);
+        if is_loading { 14 } else { 0 }
     }
 }
 
 fn create(request: &CreateTopicsRequest, world: &mut World) -> CreateTopicsResponse {
     let mut results = Vec::new();
     for topic in &request.topics {
-        for index in 0..topic.num_partitions {
-            let key = (topic.name.clone(), index);
-            world.partitions.insert(key, Partition::default());
+        let brokers = world.ports.len() as i16;
+        // By default a topic has a replica on every broker.
+        let replicas = match topic.replication_factor {
+            -1 => brokers,
+            factor => factor,
+        };
+        let mut result = CreatableTopicResult::default()
+            .with_name(topic.name.clone())
+            .with_error_code(world.loading_error(ApiKey::CreateTopics));
+        if replicas > brokers {
+            let message = StrBytes::from_static_str("too few brokers");
+            result = result.with_error_code(38).with_error_message(Some(message));
         }
-        results.push(CreatableTopicResult::default().with_name(topic.name.clone()));
+        for index in (0..topic.num_partitions).filter(|_| result.error_code == 0) {
+            let partition = Partition {
+                replicas,
+                ..Partition::default()
+            };
+            let key = (topic.name.clone(), index);
+            world.partitions.insert(key, partition);
+        }
+        results.push(result);
     }
     CreateTopicsResponse::default().with_topics(results)
+}
+
+fn delete(request: DeleteTopicsRequest, world: &mut World) -> DeleteTopicsResponse {
+    world.deletions += 1;
+    let results = request.topic_names.into_iter().map(|name| {
+        let exists = world.partitions.contains_key(&(name.clone(), 0));
+        world.partitions.retain(|key, _| key.0 != name);
+        let result = DeletableTopicResult::default().with_name(Some(name));
+        result.with_error_code(if exists { 0 } else { 3 })
+    });
+    DeleteTopicsResponse::default().with_responses(results.collect())
 }
 
 fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
@@ -281,14 +341,15 @@ fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
     };
     let mut topics = Vec::new();
     for asked in request.topics.iter().flatten() {
-        let of_topic = world.partitions.keys();
-        let of_topic = of_topic.filter(|it| Some(&it.0) == asked.name.as_ref());
-        let partitions = of_topic.map(|(_, index)| {
-            let in_sync = (0..world.ports.len() as i32).map(Into::into);
+        let of_topic = world.partitions.iter();
+        let of_topic = of_topic.filter(|(key, _)| Some(&key.0) == asked.name.as_ref());
+        let partitions = of_topic.map(|((_, index), partition)| {
+            let replicas = (0..i32::from(partition.replicas)).map(Into::into);
             MetadataResponsePartition::default()
                 .with_partition_index(*index)
                 .with_leader_id((world.leader(*index) as i32).into())
-                .with_isr_nodes(in_sync.collect())
+                .with_replica_nodes(replicas.clone().collect())
+                .with_isr_nodes(replicas.collect())
         });
         let topic = MetadataResponseTopic::default().with_name(asked.name.clone());
         topics.push(topic.with_partitions(partitions.collect()));
@@ -344,6 +405,9 @@ fn produce_batch(key: (TopicName, i32), records: Bytes, me: Me, world: &mut Worl
     world.batches += 1;
     if world.lie == Lie::Refuse(world.batches) {
         return (6, -1);
+    }
+    if world.lie == Lie::TooLarge {
+        return (10, -1);
     }
     // The lock is held, so no other client gets an answer either.
     if let Lie::Stall(at, time) = world.lie

@@ -16,7 +16,9 @@ use crate::wire::messages::offset_fetch_response::{
     OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
 use crate::wire::messages::*;
+use crate::wire::{ReplyTo, Request, reply};
 
+const NOT_COORDINATOR: i16 = 16;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 /// How long a rebalance waits for members to join again.
 const REJOIN_WITHIN: Duration = Duration::from_secs(5);
@@ -176,6 +178,30 @@ impl Group {
         self.assigned.clear();
         self.members.values_mut().for_each(|joins| *joins = false);
     }
+}
+
+/// The response of a broker that is not the coordinator. None: any broker serves this request.
+pub fn not_coordinator(to: ReplyTo, request: &Request) -> Option<Bytes> {
+    let code = NOT_COORDINATOR;
+    let response = match request {
+        Request::JoinGroup(_) => {
+            let response = JoinGroupResponse::default().with_protocol_name(Some(text("")));
+            reply::encode(to, &response.with_error_code(code))
+        }
+        Request::Heartbeat(_) => {
+            reply::encode(to, &HeartbeatResponse::default().with_error_code(code))
+        }
+        Request::OffsetCommit(_) => {
+            let partition = OffsetCommitResponsePartition::default().with_error_code(code);
+            let topic = OffsetCommitResponseTopic::default().with_partitions(vec![partition]);
+            reply::encode(
+                to,
+                &OffsetCommitResponse::default().with_topics(vec![topic]),
+            )
+        }
+        _ => return None,
+    };
+    Some(response.unwrap())
 }
 
 fn text(text: &str) -> StrBytes {

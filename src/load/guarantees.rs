@@ -1,0 +1,222 @@
+//! What an acknowledgement means in a run: replicas, `acks` and durability. The broker is asked,
+//! because an existing topic and the cluster's defaults may differ from the plan.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::admin::{Admin, has_one_endpoint};
+use super::{LoadError, Plan};
+use crate::wire::StrBytes;
+use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
+use crate::wire::messages::{DescribeConfigsRequest, MetadataResponse};
+
+/// The resource type of a topic in DescribeConfigs.
+const TOPIC_RESOURCE: i8 = 2;
+/// The newest version that Kafka 2.4 supports.
+const DESCRIBE_CONFIGS_VERSION: i16 = 2;
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const FLUSH_MESSAGES: &str = "flush.messages";
+const FLUSH_MS: &str = "flush.ms";
+
+/// The conditions under which the records of a run were acknowledged.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+pub struct Guarantees {
+    /// The replication factor of the run's first topic.
+    pub replicas: u16,
+    /// The size of that topic's smallest ISR when the run began.
+    pub in_sync_replicas: u16,
+    /// The topic's `min.insync.replicas`. None if the broker does not describe it.
+    pub min_in_sync_replicas: Option<i64>,
+    /// 1, or -1 for all.
+    pub acks: i16,
+    /// Whether the producers were idempotent.
+    pub idempotent: bool,
+    /// What `flush_messages` and `flush_ms` imply.
+    pub durability: Durability,
+    /// The topic's `flush.messages`. None if it is unlimited or not described.
+    pub flush_messages: Option<i64>,
+    /// The topic's `flush.ms`. None if it is unlimited or not described.
+    pub flush_ms: Option<i64>,
+    /// Why a change of leader would have ended this replicated run. None if it would not.
+    pub leaders_not_followed: Option<String>,
+}
+
+/// Whether a record is on disk when it is acknowledged, according to the topic's configuration.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Durability {
+    /// `flush.messages` is 1 and `flush.ms` is unlimited.
+    Flushed,
+    /// A record may be acknowledged before it is flushed.
+    Unflushed,
+    /// The broker does not describe `flush.messages`.
+    #[default]
+    Unknown,
+}
+
+impl Guarantees {
+    /// `config` returns the value of a numeric topic config.
+    fn new(plan: &Plan, topic: &MetadataResponse, config: impl Fn(&str) -> Option<i64>) -> Self {
+        let limit = |name| config(name).filter(|it| *it != i64::MAX);
+        let partitions = topic.topics.iter().flat_map(|it| &it.partitions);
+        let in_sync = partitions.map(|it| it.isr_nodes.len() as u16).min();
+        let obstacle = plan.obstacle_to_following();
+        Self {
+            replicas: replication_factor(topic).unwrap_or(plan.replicas),
+            in_sync_replicas: in_sync.unwrap_or_default(),
+            min_in_sync_replicas: config(MIN_IN_SYNC),
+            acks: plan.acks,
+            idempotent: plan.idempotent,
+            durability: match (config(FLUSH_MESSAGES), limit(FLUSH_MS)) {
+                (None, _) => Durability::Unknown,
+                (Some(1), None) => Durability::Flushed,
+                (Some(_), _) => Durability::Unflushed,
+            },
+            flush_messages: limit(FLUSH_MESSAGES),
+            flush_ms: limit(FLUSH_MS),
+            leaders_not_followed: obstacle.filter(|_| plan.is_replicated()).map(str::to_owned),
+        }
+    }
+}
+
+impl fmt::Display for Guarantees {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.replicas {
+            1 => write!(f, "1 replica")?,
+            count => write!(f, "{count} replicas")?,
+        }
+        if self.in_sync_replicas < self.replicas {
+            write!(f, " (only {} in sync)", self.in_sync_replicas)?;
+        }
+        match (self.acks, self.min_in_sync_replicas) {
+            (-1, Some(least)) => write!(f, ", acks=all, {MIN_IN_SYNC}={least}")?,
+            (-1, None) => write!(f, ", acks=all")?,
+            (acks, _) => write!(f, ", acks={acks}")?,
+        }
+        if self.idempotent {
+            write!(f, ", idempotent")?;
+        }
+        match self.durability {
+            Durability::Flushed => return write!(f, "; flushed before acknowledged"),
+            Durability::Unknown => return write!(f, "; durability unknown"),
+            Durability::Unflushed => write!(f, "; may be acknowledged before a flush")?,
+        }
+        let limits = [
+            (FLUSH_MESSAGES, self.flush_messages),
+            (FLUSH_MS, self.flush_ms),
+        ];
+        for (name, limit) in limits {
+            if let Some(limit) = limit {
+                write!(f, ", {name}={limit}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Admin {
+    /// The replication factor for a plan whose user has named none: that of the plan's topic if it
+    /// exists, otherwise the cluster's default.
+    ///
+    /// On a cluster this creates and deletes a topic named `probe`. A broker's
+    /// `default.replication.factor` would not do, because Kafka applies that of its controller.
+    ///
+    /// # Errors
+    /// If a request fails, or the cluster refuses to create or delete the topic.
+    pub fn default_replicas(&mut self, plan: &Plan, probe: &str) -> Result<u16, LoadError> {
+        let described = self.describe(plan, 0..1)?;
+        if let Some(existing) = replication_factor(&described) {
+            return Ok(existing);
+        }
+        if has_one_endpoint(&described.brokers) {
+            return Ok(1);
+        }
+        let probe = Plan {
+            partitions: 1,
+            ..Plan::new(plan.address, probe)
+        };
+        let created = self.create_topics_with(&probe, None);
+        let described = created.and_then(|()| self.describe(&probe, 0..1));
+        let deleted = self.delete_topics(&probe);
+        let factor = replication_factor(&described?);
+        deleted?;
+        factor.ok_or(LoadError::Reply("a new topic without replicas"))
+    }
+
+    /// The guarantees of a plan whose topics exist.
+    pub(super) fn guarantees(&mut self, plan: &Plan) -> Result<Guarantees, LoadError> {
+        let topic = self.describe(plan, 0..1)?;
+        let keys = [MIN_IN_SYNC, FLUSH_MESSAGES, FLUSH_MS].map(StrBytes::from_static_str);
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(StrBytes::from_string(plan.topic_name(0)))
+            .with_configuration_keys(Some(keys.to_vec()));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        // A broker that lacks or refuses DescribeConfigs can be measured all the same.
+        let results = match self.ask(&request, DESCRIBE_CONFIGS_VERSION) {
+            Err(LoadError::Version { .. }) => Vec::new(),
+            response => response?.results,
+        };
+        let config = |name: &str| {
+            let mut configs = results.iter().flat_map(|it| &it.configs);
+            let found = configs.find(|it| it.name.as_str() == name)?;
+            found.value.as_ref()?.parse().ok()
+        };
+        Ok(Guarantees::new(plan, &topic, config))
+    }
+}
+
+/// That of the partition with the fewest replicas. None if the topic does not exist.
+fn replication_factor(described: &MetadataResponse) -> Option<u16> {
+    let partitions = described.topics.iter().flat_map(|it| &it.partitions);
+    let fewest = partitions.map(|it| it.replica_nodes.len() as u16).min();
+    fewest.filter(|it| *it > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::messages::metadata_response::{
+        MetadataResponsePartition, MetadataResponseTopic,
+    };
+
+    /// The report's line for a topic with three replicas, of which `in_sync` are in the ISR.
+    fn line(acks: i16, in_sync: i32, configs: &[(&str, i64)]) -> String {
+        let plan = Plan {
+            acks,
+            ..Plan::new(([127, 0, 0, 1], 1).into(), "t")
+        };
+        let partition = MetadataResponsePartition::default()
+            .with_replica_nodes((0..3).map(Into::into).collect())
+            .with_isr_nodes((0..in_sync).map(Into::into).collect());
+        let topic = MetadataResponseTopic::default().with_partitions(vec![partition]);
+        let described = MetadataResponse::default().with_topics(vec![topic]);
+        let config = |name: &str| configs.iter().find(|it| it.0 == name).map(|it| it.1);
+        Guarantees::new(&plan, &described, config).to_string()
+    }
+
+    #[test]
+    fn replicas_and_durability_are_those_that_the_broker_describes() {
+        let flushed = [(FLUSH_MESSAGES, 1), (FLUSH_MS, i64::MAX), (MIN_IN_SYNC, 2)];
+        let page_cache = [(FLUSH_MESSAGES, i64::MAX), (FLUSH_MS, i64::MAX)];
+        let by_time = [(FLUSH_MESSAGES, 1), (FLUSH_MS, 5)];
+
+        assert_eq!(
+            line(-1, 3, &flushed),
+            "3 replicas, acks=all, min.insync.replicas=2; flushed before acknowledged"
+        );
+        assert_eq!(
+            line(1, 3, &page_cache),
+            "3 replicas, acks=1; may be acknowledged before a flush"
+        );
+        assert_eq!(
+            line(1, 3, &by_time),
+            "3 replicas, acks=1; may be acknowledged before a flush, flush.messages=1, flush.ms=5"
+        );
+        assert_eq!(
+            line(-1, 2, &[]),
+            "3 replicas (only 2 in sync), acks=all; durability unknown"
+        );
+    }
+}
