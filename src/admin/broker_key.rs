@@ -187,9 +187,10 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const OWN: [&str; 16] = [
+const OWN: [&str; 17] = [
     "allow.buffered",
     "cache.bytes",
+    "client.workarounds.enable",
     "compression.validation.enable",
     "cores",
     "driver",

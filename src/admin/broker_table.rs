@@ -47,11 +47,22 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "This node. Not set: what the data directory says, or its place in `peers`, or 1.",
     ),
     key(
+        "broker.rack",
+        String,
+        "This node's rack, which clients see in Metadata. Replicas are not placed by rack.",
+    ),
+    key(
         "cache.bytes",
         Long,
         "Memory for what was written last, over all shards. Not set: 40 % of memory.",
     )
     .bounds(Between(1 << 20, i64::MAX)),
+    key(
+        "client.workarounds.enable",
+        Boolean,
+        "Help librdkafka and franz-go to find new leaders sooner; see the page on clusters.",
+    )
+    .default("true"),
     key(
         "connections.max.idle.ms",
         Long,

@@ -12,7 +12,6 @@ pub const WITHOUT_MEANING: &[&str] = &[
     "auto.leader.rebalance.enable",
     "broker.heartbeat.interval.ms",
     "broker.id.generation.enable",
-    "broker.rack",
     "broker.session.timeout.ms",
     "client.quota.callback.class",
     "connection.failed.authentication.delay.ms",

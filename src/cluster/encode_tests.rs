@@ -106,12 +106,10 @@ pub(in crate::cluster) fn replicated_world() -> (Metadata, Vec<Change>) {
             listeners: vec![listener],
             peer: format!("node-{}:9192", node.0),
             journals: vec![5, 6],
-            troubled: (node == NodeId(2))
-                .then_some(ShardId(1))
-                .into_iter()
-                .collect(),
+            troubled: Vec::from_iter((node == NodeId(2)).then_some(ShardId(1))),
             room: (node == NodeId(2)).then_some(3),
             level: MOVING_LEVEL,
+            rack: None,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

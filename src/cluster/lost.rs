@@ -84,6 +84,7 @@ mod tests {
             troubled: Vec::new(),
             room: None,
             level,
+            rack: None,
         });
         let ended = metadata.member(node).map(|known| known.process);
         let found = Findings {

@@ -53,6 +53,9 @@ pub struct NodeFacts {
     /// Which kinds of changes the node understands: see `LEVEL`. The first version did not say.
     #[serde(default)]
     pub level: u16,
+    /// `broker.rack`. An older version ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
 }
 
 /// Nodes and sets as they are from now on; those that are not named stay as they were.

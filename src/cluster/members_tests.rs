@@ -49,6 +49,7 @@ impl World {
             troubled: Vec::new(),
             room: None,
             level: 1,
+            rack: None,
         });
         let found = found.clone();
         self.metadata

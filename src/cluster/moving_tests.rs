@@ -27,6 +27,7 @@ fn metadata(level: u16) -> Metadata {
             troubled: Vec::new(),
             room: None,
             level,
+            rack: None,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

@@ -175,6 +175,7 @@ mod tests {
             troubled: Vec::new(),
             room: None,
             level: 0,
+            rack: None,
         })
     }
 

@@ -61,6 +61,7 @@ impl World {
             troubled: Vec::new(),
             room: None,
             level: LEVEL,
+            rack: None,
         };
         change(&mut facts);
         let (facts, found) = (Arc::new(facts), Findings::default());

@@ -201,6 +201,7 @@ impl Shard {
             troubled: self.troubled_shards(),
             room: self.least_room(),
             level: LEVEL,
+            rack: self.config.rack().map(str::to_owned),
         });
         Command::EnrollNode {
             node: self.config.node,

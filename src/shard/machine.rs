@@ -333,7 +333,8 @@ impl Shard {
             self.tend_if_alarmed();
             self.listen_if_registered();
             self.send_refusals();
-            self.answer_inquiries();
+            self.answer_held_metadata();
+            self.disconnect_due_clients();
             self.go_on_leaving();
         }
         if self.owner.has_failed() && !self.metadata.failed.contains(&self.id) {

@@ -90,8 +90,8 @@ impl Shard {
             nodes.peers.is_back(node, self.turn.now.ticks);
         }
         let is_lost = fate == Fate::Gone && known.is_there(node);
-        if is_lost && nodes.peers.is_replaced(node, self.turn.now.ticks) {
-            self.rouse_clients_of(node);
+        if is_lost && nodes.peers.fell_silent(node) {
+            self.schedule_disconnects(node);
         }
     }
 

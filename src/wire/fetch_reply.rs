@@ -4,9 +4,14 @@
 //! with the caller's record pieces between them, ready for one vectored send.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::protocol::Encodable;
 
 use super::header::ReplyTo;
+use super::messages::fetch_response::NodeEndpoint;
 use super::{ErrorCode, StrBytes, WireError, reply};
+
+/// From this version on a reply may have the addresses of leaders.
+const ENDPOINTS_SINCE: i16 = 16;
 
 /// A record piece shorter than this is cheaper copied than sent as a slice of its own.
 const COPY_BELOW_BYTES: usize = 4 << 10;
@@ -107,8 +112,22 @@ impl FetchReply {
 ///
 /// `Unencodable` when the frame would pass 2 GiB.
 pub fn encode(to: ReplyTo, reply: FetchReply) -> Result<Vec<Bytes>, WireError> {
+    encode_with_endpoints(to, reply, &[])
+}
+
+/// As `encode`, with the addresses of the leaders that `current_leader` names (KIP-951). They are
+/// written from version 16 on.
+pub fn encode_with_endpoints(
+    to: ReplyTo,
+    reply: FetchReply,
+    endpoints: &[NodeEndpoint],
+) -> Result<Vec<Bytes>, WireError> {
     let mut out = Writer::new(to, reply.own_bytes());
     out.reply(reply)?;
+    match endpoints.is_empty() || to.version < ENDPOINTS_SINCE {
+        true => out.no_tags(),
+        false => out.endpoints_tag(endpoints)?,
+    }
     out.finish()
 }
 
@@ -158,7 +177,21 @@ impl Writer {
         for topic in reply.topics {
             self.topic(topic)?;
         }
-        self.no_tags();
+        Ok(())
+    }
+
+    fn endpoints_tag(&mut self, endpoints: &[NodeEndpoint]) -> Result<(), WireError> {
+        let mut field = BytesMut::new();
+        reply::put_length(&mut field, true, endpoints.len())?;
+        for endpoint in endpoints {
+            let encoded = endpoint.encode(&mut field, self.version);
+            encoded.map_err(|_| WireError::Unencodable)?;
+        }
+        // One tagged field: tag 0 (NodeEndpoints). Its size is a plain varint, and a compact length
+        // is written as one more than its value.
+        self.own.put_slice(&[1, 0]);
+        self.length(field.len().saturating_sub(1))?;
+        self.own.put_slice(&field);
         Ok(())
     }
 

@@ -34,6 +34,7 @@ OURS_ONLY = {
     "broker": {
         "allow.buffered": OWN,
         "cache.bytes": OWN,
+        "client.workarounds.enable": OWN,
         "compression.validation.enable": OWN,
         "cores": OWN,
         "driver": OWN,

@@ -22,6 +22,8 @@ def main():
         "auto.commit.interval.ms": 500,
         "socket.timeout.ms": 2_000,
         "socket.connection.setup.timeout.ms": 1_000,
+        # The default can deadlock when all brokers are down at once: librdkafka issue 5476.
+        "metadata.recovery.strategy": "none",
     })
     reader.subscribe([topic])
     while not select.select([sys.stdin], [], [], 0)[0]:

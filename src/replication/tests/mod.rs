@@ -195,6 +195,7 @@ impl Cluster {
             troubled: Vec::new(),
             room: None,
             level: crate::cluster::LEVEL,
+            rack: None,
         });
         let damaged = Vec::new();
         let found = Findings { damaged, ended };

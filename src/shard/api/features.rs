@@ -141,6 +141,7 @@ mod tests {
                 troubled: Vec::new(),
                 room: None,
                 level,
+                rack: None,
             });
             let found = Findings::default();
             let enrolled = known.apply(&Command::EnrollNode { node, facts, found });

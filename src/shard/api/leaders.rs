@@ -11,21 +11,23 @@ use crate::base::{NodeId, Span};
 use crate::cluster::Uuid;
 use crate::runtime::ConnectionId;
 use crate::shard::api::produce::call::ProduceCall;
+use crate::shard::config::address::Endpoint;
+use crate::shard::connection::workarounds::Workaround;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::ErrorCode;
 use crate::wire::fetch_reply::{FetchReply, LeaderAndEpoch};
-use crate::wire::messages::ProduceResponse;
 use crate::wire::messages::produce_response::{LeaderIdAndEpoch, NodeEndpoint};
+use crate::wire::messages::{ProduceResponse, fetch_response};
 
 /// No refusal waits longer: the client may as well look for the leader by itself.
 const REFUSAL_WAIT_MAX: Span = Span::millis(100);
 
 impl Shard {
-    /// Whether a request comes from librdkafka, to a node of a cluster.
-    pub(super) fn is_of_rdkafka(&self, context: &RequestContext) -> bool {
-        let client = || self.clients.connections.get(context.connection);
-        self.nodes.is_some() && client().is_some_and(|client| client.view.library().is_rdkafka())
+    /// Whether `Workaround::HoldReplies` applies to a request. A single node needs none.
+    pub(super) fn may_hold_replies(&self, context: &RequestContext) -> bool {
+        let connections = &self.clients.connections;
+        self.nodes.is_some() && connections.needs(context.connection, Workaround::HoldReplies)
     }
 
     /// Answers a Produce whose partitions all have their outcome, now or with `send_refusals`.
@@ -107,29 +109,57 @@ impl Shard {
                 }
             }
         }
-        let endpoints = leaders.into_iter().filter_map(|id| {
-            let endpoint = self.reach(connection, NodeId::named_by(id)?)?;
-            let node = NodeEndpoint::default()
-                .with_node_id(id.into())
-                .with_host(endpoint.host)
-                .with_port(endpoint.port.into());
-            Some(node)
-        });
+        let endpoints = self
+            .endpoints_of(connection, leaders)
+            .map(|(id, endpoint)| {
+                NodeEndpoint::default()
+                    .with_node_id(id.into())
+                    .with_host(endpoint.host)
+                    .with_port(endpoint.port.into())
+                    .with_rack(self.rack_of(id))
+            });
         response.node_endpoints = endpoints.collect();
     }
 
-    /// Consumers know where the nodes are.
-    pub(super) fn tell_leaders_to_consumer(&self, reply: &mut FetchReply) {
+    /// Returns the addresses of the leaders that it names: librdkafka and franz-go ignore a leader
+    /// without one.
+    pub(super) fn tell_leaders_to_consumer(
+        &self,
+        connection: ConnectionId,
+        reply: &mut FetchReply,
+    ) -> Vec<fetch_response::NodeEndpoint> {
         if self.nodes.is_none() {
-            return;
+            return Vec::new();
         }
+        let mut leaders = BTreeSet::new();
         for topic in &mut reply.topics {
             let id = Uuid::from_bytes(topic.id);
             for partition in &mut topic.partitions {
                 if partition.error == ErrorCode::NotLeaderOrFollower {
                     partition.current_leader = self.leader_of(&topic.name, id, partition.index);
+                    leaders.extend(partition.current_leader.map(|leader| leader.broker_id));
                 }
             }
         }
+        let endpoints = self
+            .endpoints_of(connection, leaders)
+            .map(|(id, endpoint)| {
+                fetch_response::NodeEndpoint::default()
+                    .with_node_id(id.into())
+                    .with_host(endpoint.host)
+                    .with_port(endpoint.port.into())
+                    .with_rack(self.rack_of(id))
+            });
+        endpoints.collect()
+    }
+
+    /// Where the client reaches these brokers, if it can.
+    fn endpoints_of(
+        &self,
+        connection: ConnectionId,
+        brokers: BTreeSet<i32>,
+    ) -> impl Iterator<Item = (i32, Endpoint)> {
+        let reach = move |id| Some((id, self.reach(connection, NodeId::named_by(id)?)?));
+        brokers.into_iter().filter_map(reach)
     }
 }

@@ -1,9 +1,7 @@
 //! What a shard keeps for the requests of its clients from turn to turn.
 
-use std::collections::BTreeSet;
-
 use crate::base::Ticks;
-use crate::runtime::ConnectionId;
+use crate::shard::connection::workarounds::disconnect::Disconnects;
 use crate::wire::ApiSet;
 
 use super::calls::Calls;
@@ -11,8 +9,7 @@ use super::fetch::sessions::Sessions;
 use super::init_producer_id::ProducerIds;
 use super::long_work::LongWork;
 use super::metadata::cache::MetadataCache;
-use super::metadata::inquiry::Inquiry;
-use super::metadata::rousing::Roused;
+use super::metadata::held::HeldMetadata;
 use super::metrics::RequestMetrics;
 use super::produce::call::ProduceCall;
 use super::produce::conversions::WaitingConversions;
@@ -31,12 +28,10 @@ pub struct Requests {
     pub conversions: WaitingConversions,
     /// Refused ones that wait until those who are to lead know it, and for how long at most.
     pub refusals: Vec<(Ticks, Box<ProduceCall>)>,
-    /// Questions for leaders that wait until it is sure who lives.
-    pub inquiries: Vec<Inquiry>,
-    /// Clients that know that a broker is lost, while others hear of it.
-    pub informed: BTreeSet<ConnectionId>,
-    /// Clients that have to ask who leads, and may not.
-    pub roused: Roused,
+    /// Metadata requests that wait until the leaders are certain.
+    pub held_metadata: Vec<HeldMetadata>,
+    /// Connections that are closed so that their clients send a Metadata request.
+    pub disconnects: Disconnects,
     /// Questions about share groups between nodes.
     pub share_links: ShareLinks,
     pub producer_ids: ProducerIds,
@@ -54,9 +49,8 @@ impl Requests {
             long: LongWork::default(),
             conversions: WaitingConversions::default(),
             refusals: Vec::new(),
-            inquiries: Vec::new(),
-            informed: BTreeSet::new(),
-            roused: Roused::default(),
+            held_metadata: Vec::new(),
+            disconnects: Disconnects::default(),
             share_links: ShareLinks::default(),
             producer_ids: ProducerIds::default(),
             metadata_cache: MetadataCache::default(),

@@ -15,6 +15,7 @@ use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
 use crate::shard::connection::request_memory::RequestMemory;
 use crate::shard::connection::slots::Slot;
+use crate::shard::connection::workarounds::Workaround;
 use crate::shard::connection::{Connection, Lingering, QuotaKey, Timeout};
 use crate::shard::message::{Message, MigratingConnection};
 use crate::shard::timers::{Timer, Timers};
@@ -48,6 +49,8 @@ pub struct Connections {
     limits: ConnectionLimits,
     /// Limits the rate of `warn_seldom`.
     warned: Seldom,
+    /// `client.workarounds.enable`
+    has_workarounds: bool,
 }
 
 impl Connections {
@@ -64,6 +67,7 @@ impl Connections {
             reply_memory: ReplyMemory::new(config.request_memory),
             limits: config.connections,
             warned: Seldom::default(),
+            has_workarounds: config.broker.is_on("client.workarounds.enable"),
         }
     }
 
@@ -342,13 +346,20 @@ impl Connections {
         self.map.values().all(Connection::is_idle)
     }
 
+    /// Whether this workaround applies to the connection's client.
+    pub fn needs(&self, id: ConnectionId, workaround: Workaround) -> bool {
+        let is_needed = |it: &Connection| workaround.is_needed_by(it.view.library());
+        self.has_workarounds && self.map.get(&id).is_some_and(is_needed)
+    }
+
     /// Closes it once all queued bytes are sent.
     pub fn close(&mut self, id: ConnectionId, now: Ticks) {
+        let wants_reset = self.needs(id, Workaround::ResetOnClose);
         let Some(connection) = self.map.get_mut(&id).filter(|own| !own.closing) else {
             return;
         };
         connection.closing = true;
-        match connection.may_be_reset(now) {
+        match wants_reset && connection.may_be_reset(now) {
             true => self.resets.push(id),
             false => self.closes.push((id, false)),
         }

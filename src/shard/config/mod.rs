@@ -117,6 +117,13 @@ impl Default for Defaults {
 }
 
 impl ShardConfig {
+    /// `broker.rack`, unless it is empty.
+    pub(super) fn rack(&self) -> Option<&str> {
+        self.broker
+            .value_of("broker.rack")
+            .filter(|rack| !rack.is_empty())
+    }
+
     /// Kafka's defaults for one node.
     pub fn new(
         node: NodeId,

@@ -28,6 +28,9 @@ pub enum Library {
     Thalweg,
     /// Our load generator, which only produces and consumes.
     Loadgen,
+    /// It sends a software name that is not known here. It may be librdkafka under an application's
+    /// name.
+    Unknown,
     /// Any other. kafkajs and brod connect per host and port. Sarama connects per id, but asks for
     /// all topics whether it is a producer or an exporter of metrics.
     #[default]
@@ -82,9 +85,12 @@ impl Library {
             "aiokafka" => Self::Aiokafka,
             "thalweg" => Self::Thalweg,
             "thalweg-loadgen" => Self::Loadgen,
-            // The .NET client sends librdkafka's version alone.
-            "librdkafka" | "confluent-kafka-dotnet" => Self::rdkafka(version),
-            _ => Self::Other,
+            // The .NET and Go clients send librdkafka's version alone.
+            "librdkafka" | "confluent-kafka-dotnet" | "confluent-kafka-go" => {
+                Self::rdkafka(version)
+            }
+            "sarama" => Self::Other,
+            _ => Self::Unknown,
         }
     }
 
@@ -104,23 +110,11 @@ impl Library {
         }
     }
 
-    /// It needs other care than Java's client and franz-go when leaders change.
-    pub fn is_rdkafka(self) -> bool {
-        matches!(self, Self::Rdkafka { .. })
-    }
-
-    /// It reads from a connection only while it waits for a reply, so it writes its next request to
-    /// one that was ended long ago. That is lost, and it pauses for 250 ms; if the connection was
-    /// reset, writing fails, and it connects anew at once.
-    pub fn overlooks_ends(self) -> bool {
-        matches!(self, Self::Franz { .. })
-    }
-
     /// Whether it opens one connection per broker id, even if ids share host and port.
     pub fn connects_per_id(self) -> bool {
         match self {
             Self::Rdkafka { connects_per_id } => connects_per_id,
-            Self::Other => false,
+            Self::Unknown | Self::Other => false,
             _ => true,
         }
     }
@@ -172,7 +166,7 @@ impl Library {
             (Self::Aiokafka, Subject::Topics { .. }) if !has_listed => Role::Worker,
             (Self::Rdkafka { .. } | Self::Aiokafka, _) => Role::Unclear,
             (Self::Loadgen, _) => Role::Worker,
-            (Self::Other, _) => Role::Unclear,
+            (Self::Unknown | Self::Other, _) => Role::Unclear,
         }
     }
 }

@@ -13,8 +13,9 @@ fn only_clients_that_are_known_to_connect_per_id_are_taken_for_that() {
         assert!(connects_per_id(wrapper, "2.12.0-rdkafka-2.12.0"));
         assert!(connects_per_id(wrapper, "v2.5.1-librdkafka-v2.12.0"));
         assert!(!connects_per_id(wrapper, "2.6.1-rdkafka-2.6.1"));
-        assert!(!connects_per_id(wrapper, "2.12.0"));
     }
+    assert!(connects_per_id("confluent-kafka-go", "2.12.0"));
+    assert!(!connects_per_id("karafka", "2.12.0"));
     assert!(connects_per_id("confluent-kafka-dotnet", "2.12.0"));
 
     assert!(!connects_per_id("confluent-kafka-dotnet", "2.9.0"));

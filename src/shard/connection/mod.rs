@@ -10,11 +10,11 @@
 pub mod client_library;
 pub mod inbound;
 pub mod peer_frames;
-mod reply_hold;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
 pub mod view;
+pub mod workarounds;
 
 pub mod outbound;
 mod steering;
@@ -30,12 +30,12 @@ use crate::shard::timers::Token;
 
 use inbound::Inbound;
 use outbound::Outbound;
-use reply_hold::ReplyHold;
 use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;
 use steering::Steering;
 use view::View;
+use workarounds::reply_hold::ReplyHold;
 
 /// One connection. Plain state: `Connections` decides by it, and the driver owns the socket.
 #[derive(Debug)]
@@ -293,12 +293,10 @@ impl Connection {
         self.in_flight() == 0 && self.outbound.is_empty()
     }
 
-    /// Its client would rather have it reset than ended, and has read all replies by now, which a
-    /// reset may discard.
+    /// Its client has read all replies by now, which a reset may discard.
     pub fn may_be_reset(&self, now: Ticks) -> bool {
         let is_quiet = |last: Ticks| now.since(last) >= QUIET_WAIT;
-        let is_read = self.is_idle() && self.last_active.is_some_and(is_quiet);
-        is_read && self.view.library().overlooks_ends()
+        self.is_idle() && self.last_active.is_some_and(is_quiet)
     }
 
     /// When to check again. `idle` is `connections.max.idle.ms`; None: no limit.
@@ -366,7 +364,6 @@ impl std::fmt::Display for Timeout {
 
 #[cfg(test)]
 mod tests {
-    use super::client_library::Library;
     use super::*;
 
     fn opened() -> Connection {
@@ -402,17 +399,11 @@ mod tests {
     }
 
     #[test]
-    fn only_who_overlooks_ends_and_has_read_all_may_be_reset() {
-        let may_be_reset = |software, quiet: Span| {
-            let mut connection = opened();
-            let library = Library::of_software(software, "1.22.4");
-            connection.view.identify(library, "");
-            connection.note_request(Ticks(0));
-            connection.may_be_reset(Ticks(0) + quiet)
-        };
+    fn a_connection_may_be_reset_only_once_its_client_has_had_time_to_read() {
+        let mut connection = opened();
+        connection.note_request(Ticks(0));
 
-        assert!(may_be_reset("kgo", Span::millis(200)));
-        assert!(!may_be_reset("kgo", Span::millis(20)));
-        assert!(!may_be_reset("apache-kafka-java", Span::millis(200)));
+        assert!(connection.may_be_reset(Ticks(0) + Span::millis(200)));
+        assert!(!connection.may_be_reset(Ticks(0) + Span::millis(20)));
     }
 }

@@ -70,12 +70,17 @@ impl View {
         };
         self.has_listed |= !matches!(subject, Subject::Topics { .. });
         let asks = self.deed == Deed::AsksEveryBroker || elsewhere.asks_every_broker;
+        // librdkafka fails its requests to a broker that a later reply lacks.
+        let is_rdkafka = matches!(self.library(), Library::Rdkafka { .. });
+        let keeps_shards = is_rdkafka && self.told_shards == Some(true);
         let sees_shards = self.follows_ids()
             && !asks
             && match role {
                 Role::Worker => true,
                 Role::Observer => false,
-                Role::Unclear => elsewhere.is_told_shards || self.layout.prefers_shards(),
+                Role::Unclear => {
+                    keeps_shards || elsewhere.is_told_shards || self.layout.prefers_shards()
+                }
             };
         self.told_shards = Some(sees_shards);
         sees_shards
@@ -85,7 +90,12 @@ impl View {
     /// every client, so it is right before there was a Metadata reply.
     pub fn sees_shards(&self) -> bool {
         let asks = self.deed == Deed::AsksEveryBroker;
-        let is_unclear = || matches!(self.library(), Library::Other | Library::Rdkafka { .. });
+        let is_unclear = || {
+            matches!(
+                self.library(),
+                Library::Other | Library::Unknown | Library::Rdkafka { .. }
+            )
+        };
         let before = || self.is_worker_by_id || self.layout.prefers_shards() && is_unclear();
         self.follows_ids() && !asks && self.told_shards.unwrap_or_else(before)
     }

@@ -57,6 +57,13 @@ fn rdkafkas_consumers_ask_as_administrators_do_but_look_for_their_group() {
 }
 
 #[test]
+fn librdkafka_keeps_the_shards_that_it_was_shown() {
+    let mut view = view(Layout::Auto, RDKAFKA, "");
+
+    assert_eq!(seen(&mut view, &[WANTED, BROKERS, NAMED]), [true; 3]);
+}
+
+#[test]
 fn who_asks_every_broker_sees_one_from_then_on() {
     for api in [
         ApiKey::ListGroups,

@@ -30,8 +30,6 @@ pub struct Contact {
     pub has_left: bool,
     /// Its last link was given up because nothing came on it.
     pub(super) fell_silent: bool,
-    /// When others took over from it because nothing came from it, unless it is back.
-    pub(super) silenced: Option<Ticks>,
     /// It lived at this time, or later: it has answered a question of then. 0: none on this link.
     pub lived: Ticks,
     /// Its machine says that the process is not there any more.
@@ -55,19 +53,6 @@ const COPY_WAIT: Span = Span::millis(300);
 const DOUBT: Span = Span::seconds(1);
 /// A node sends a sign of life every 200 ms. After 600 ms without one, clients are not sent to it.
 const DOUBTED_SILENCE: Span = Span::millis(600);
-/// For so long librdkafka is not told who leads in place of a lost node.
-const NEWS: Span = Span::millis(60);
-/// For 10 s after others took over from a silent node, librdkafka still finds it among the brokers.
-/// A client that asks late, after its own time-out, would otherwise forget the partition for a
-/// second.
-const SILENCE_TOLD: Span = Span::seconds(10);
-/// The others make the clients of a silent node ask who leads: one node after another, each in a
-/// round of its own. Who loses all connections at a time begins anew, which takes it a second: so a
-/// client that was told of no leader, and is disconnected for that, must be back by the next round.
-pub(super) const ROUND: Span = Span::millis(250);
-/// There are two rounds, so two nodes disconnect clients. A client that is connected to neither of
-/// them waits for its own time-out.
-pub(super) const ROUNDS: u64 = 2;
 
 impl Contact {
     pub(super) fn new(dial_wait: Span) -> Self {
@@ -83,7 +68,6 @@ impl Contact {
             lost: Ticks(0),
             has_left: false,
             fell_silent: false,
-            silenced: None,
             lived: Ticks(0),
             has_ended: false,
             complained: Seldom::default(),
@@ -155,18 +139,13 @@ impl Contact {
         self.link.is_some() && now.since(self.heard) >= DOUBTED_SILENCE
     }
 
-    /// It has gone a moment ago, and others must take over from it.
-    pub fn is_news(&self, now: Ticks) -> bool {
-        match self.silenced.map(|at| now.since(at)) {
-            Some(told) if told < Span(ROUND.0 * ROUNDS) => told.0 % ROUND.0 < NEWS.0,
-            Some(told) if told < SILENCE_TOLD => false,
-            _ => self.has_just_gone(now) && !self.has_left && now.since(self.lost) < NEWS,
-        }
+    /// It has just closed its link, which was not given up for silence.
+    pub fn has_just_ended(&self, now: Ticks) -> bool {
+        self.has_just_gone(now) && !self.fell_silent
     }
 
-    /// Clients may still wait for the node, and hear of its end later.
-    pub fn is_waited_for(&self, now: Ticks) -> bool {
-        let told = self.silenced.map(|at| now.since(at));
-        told.is_some_and(|told| told < SILENCE_TOLD) && !self.is_news(now)
+    /// It has closed its link less than `span` ago, and not for a planned stop.
+    pub fn has_died_within(&self, span: Span, now: Ticks) -> bool {
+        self.has_just_ended(now) && !self.has_left && now.since(self.lost) < span
     }
 }

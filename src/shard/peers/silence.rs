@@ -1,35 +1,23 @@
-//! Nodes from which nothing comes, or others have taken over: what clients are told of them goes by
-//! this.
+//! Which nodes are silent or in doubt. Metadata responses depend on this.
 
 use super::Peers;
-use super::contact::{Contact, ROUND, ROUNDS};
-use crate::base::{NodeId, Span, Ticks};
+use super::contact::Contact;
+use crate::base::{NodeId, Ticks};
 
 impl Peers {
-    /// Others have taken over from a node. True if that was because nothing came from it.
-    pub fn is_replaced(&mut self, node: NodeId, now: Ticks) -> bool {
-        let Some(contact) = self.contacts.get_mut(&node) else {
-            return false;
-        };
-        // Its link stays: perhaps it tells the node that it was replaced.
-        let is_silent = contact.link.is_some() || contact.fell_silent;
-        contact.silenced = is_silent.then_some(now);
-        is_silent
+    /// Whether a node that is being fenced fell silent, as opposed to closing its link.
+    pub fn fell_silent(&self, node: NodeId) -> bool {
+        // A silent node's link may stay open, so that the node learns that it was fenced.
+        let contact = self.contacts.get(&node);
+        contact.is_some_and(|contact| contact.link.is_some() || contact.fell_silent)
     }
 
     /// By the metadata. It is about to lead again, and needs its links for that.
     pub fn is_back(&mut self, node: NodeId, now: Ticks) {
         if let Some(contact) = self.contacts.get_mut(&node) {
-            contact.silenced = None;
             contact.dial_at = now;
         }
         self.dial(now);
-    }
-
-    /// When the clients here are to ask, if `before` other nodes make theirs ask before.
-    pub fn round(&self, before: usize, now: Ticks) -> Option<Ticks> {
-        let before = u64::try_from(before).ok()?;
-        (before < ROUNDS).then(|| now + Span(ROUND.0 * before))
     }
 
     /// They may not lead any more what they lead by the metadata.
@@ -37,24 +25,9 @@ impl Peers {
         self.those(|contact| contact.is_in_doubt(now))
     }
 
-    /// Their links have just ended, and not for silence.
-    pub fn killed(&self, now: Ticks) -> Vec<NodeId> {
-        self.those(|contact| contact.has_just_gone(now) && !contact.fell_silent)
-    }
-
     /// Nothing comes from them.
     pub fn silent(&self, now: Ticks) -> Vec<NodeId> {
         self.those(|contact| contact.is_silent(now))
-    }
-
-    /// Others take over from them at this moment.
-    pub fn just_lost(&self, now: Ticks) -> Vec<NodeId> {
-        self.those(|contact| contact.is_news(now))
-    }
-
-    /// Clients may still wait for them, and hear of their end later.
-    pub fn waited_for(&self, now: Ticks) -> Vec<NodeId> {
-        self.those(|contact| contact.is_waited_for(now))
     }
 
     fn those(&self, is_so: impl Fn(&Contact) -> bool) -> Vec<NodeId> {

@@ -248,8 +248,8 @@ impl Shard {
             .reply_memory
             .release(reply.reserved);
         let mut reply = reply.finish();
-        self.tell_leaders_to_consumer(&mut reply);
-        let frame = fetch_reply::encode(context.to, reply);
+        let leaders = self.tell_leaders_to_consumer(context.connection, &mut reply);
+        let frame = fetch_reply::encode_with_endpoints(context.to, reply, &leaders);
         self.send_reply(context, frame);
     }
 }

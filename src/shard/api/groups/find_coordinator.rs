@@ -67,7 +67,13 @@ impl Shard {
             None => self.metadata.quorum.is_cut_off(),
         };
         let nobody = || ApiError::code_only(ErrorCode::CoordinatorNotAvailable);
-        let refused = refused.or_else(|| is_cut_off.then(nobody));
+        // The coordinator's node may lack the client's listener.
+        let mut nodes = call
+            .keys
+            .iter()
+            .filter_map(|key| self.coordinating_node(topic, key));
+        let is_unreachable = nodes.any(|node| self.reach(context.connection, node).is_none());
+        let refused = refused.or_else(|| (is_cut_off || is_unreachable).then(nobody));
         if refused.is_some() || found.is_some() {
             return self.answer_find_coordinator(call, refused);
         }

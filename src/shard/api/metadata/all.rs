@@ -199,8 +199,7 @@ impl Shard {
             version: self.metadata.known().map_or(0, Metadata::version),
             failed_shards: self.metadata.failed.len(),
             doubts: self.doubts(),
-            has_news: self.has_news(),
-            waited_for: self.waited_for(),
+            hides_leaders: self.hides_leaders(),
             missed: self.metadata.quorum.missed.clone(),
             is_held_up: self.metadata.quorum.is_held_up,
         }

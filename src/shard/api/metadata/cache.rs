@@ -26,10 +26,8 @@ pub struct StateVersion {
     pub failed_shards: usize,
     /// Which nodes are in doubt: what they led has no leader for a moment.
     pub doubts: Vec<NodeId>,
-    /// A node was lost a moment ago: librdkafka does not hear yet who leads in its place.
-    pub has_news: bool,
-    /// Nodes that librdkafka is told of, though they are not there.
-    pub waited_for: Vec<NodeId>,
+    /// A node has just died: librdkafka is not yet told the new leaders.
+    pub hides_leaders: bool,
     /// Without these nodes this one has lost the quorum: nothing that is replicated has a leader.
     pub missed: Vec<NodeId>,
     /// The same holds while this one can not follow the quorum.

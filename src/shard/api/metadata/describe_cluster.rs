@@ -55,6 +55,7 @@ impl Shard {
                         .with_broker_id(id.into())
                         .with_host(endpoint.host)
                         .with_port(i32::from(endpoint.port))
+                        .with_rack(self.rack_of(id))
                         .with_unknown_tagged_fields(self.tags_of(id))
                 });
                 response.brokers = brokers.collect();

@@ -6,16 +6,15 @@ pub mod cache;
 mod describe_cluster;
 mod describe_quorum;
 mod describe_topic_partitions;
-pub mod inquiry;
+pub mod held;
 pub mod nodes;
 mod quorum_of_several;
-pub mod rousing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
 use crate::cluster::{
-    Command, INTERNAL_TOPICS, PartitionPlace, Refusal, Topic, Uuid, check_topic_name,
+    Command, INTERNAL_TOPICS, Metadata, PartitionPlace, Refusal, Topic, Uuid, check_topic_name,
 };
 use crate::log::Overrides;
 use crate::shard::api::calls::Call;
@@ -31,7 +30,8 @@ use crate::wire::messages::metadata_response::{
 use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-use crate::runtime::ConnectionId;
+use crate::runtime::{ConnectionId, ListenerId};
+use crate::shard::connection::workarounds::Workaround;
 use all::Entry;
 
 /// Version 0 has no controller, and its empty list means all topics.
@@ -54,9 +54,15 @@ pub struct MetadataCall {
 pub struct Details {
     /// Each shard is a broker of its own.
     pub sees_shards: bool,
-    /// Nodes that stop are brokers to the end: librdkafka forgets who is not, as `is_moving` says.
-    /// Not for all clients: franz-go goes on asking such nodes.
-    is_rdkafka: bool,
+    /// The client's listener, which other nodes may lack.
+    listener: Option<ListenerId>,
+    /// `Workaround::DelayLeaders` applies.
+    delays_leaders: bool,
+    /// `Workaround::Disconnect` applies, and the request allows topics to be created. By default
+    /// only the requests of librdkafka's producers do.
+    is_rdkafka_producer: bool,
+    /// `Workaround::OmitUninformedBrokers` applies.
+    omits_uninformed: bool,
     /// `authorized_operations` of the cluster (in versions 8 to 10 only), and of the topics.
     cluster_operations: bool,
     topic_operations: bool,
@@ -72,9 +78,13 @@ impl Shard {
         request: MetadataRequest,
         client_id: Option<StrBytes>,
     ) {
-        let client = self.clients.connections.get(context.connection);
+        let (connections, id) = (&self.clients.connections, context.connection);
         let details = Details {
-            is_rdkafka: client.is_some_and(|own| own.view.library().is_rdkafka()),
+            listener: connections.get(id).map(|own| own.listener),
+            delays_leaders: connections.needs(id, Workaround::DelayLeaders),
+            is_rdkafka_producer: request.allow_auto_topic_creation
+                && connections.needs(id, Workaround::Disconnect),
+            omits_uninformed: connections.needs(id, Workaround::OmitUninformedBrokers),
             sees_shards: self.clients.decide_view(
                 context,
                 &request,
@@ -97,8 +107,8 @@ impl Shard {
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
         }
         if created.is_empty() {
-            return match details.is_rdkafka && self.nodes.is_some() {
-                true => self.inquire(context, topics, details),
+            return match details.delays_leaders && self.nodes.is_some() {
+                true => self.hold_metadata(context, topics, details),
                 false => self.answer_topics(context, &topics, &Refused::new(), details),
             };
         }
@@ -155,9 +165,7 @@ impl Shard {
             Entry::Unknown(response) => *response,
         });
         let response = self.metadata_response(context, topics.collect(), details);
-        if details.is_rdkafka {
-            self.note_answer(context.connection, &response);
-        }
+        self.note_metadata_response(context.connection, &response, details.is_rdkafka_producer);
         let frame = reply::encode(context.to, &response);
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
@@ -169,9 +177,10 @@ impl Shard {
         details: Details,
     ) -> MetadataResponse {
         let mut brokers = self.brokers(context.connection, details.sees_shards);
-        if details.is_rdkafka {
-            brokers.extend(self.brokers_left(context.connection));
-        } else {
+        if details.delays_leaders {
+            brokers.extend(self.brokers_that(context.connection, Metadata::is_leaving));
+        }
+        if details.omits_uninformed {
             self.retain_informed(&mut brokers);
         }
         let brokers = brokers.into_iter().map(|(id, endpoint)| {
@@ -179,6 +188,7 @@ impl Shard {
                 .with_node_id(id.into())
                 .with_host(endpoint.host)
                 .with_port(i32::from(endpoint.port))
+                .with_rack(self.rack_of(id))
         });
         let mut response = MetadataResponse::default()
             .with_brokers(brokers.collect())
@@ -220,7 +230,8 @@ impl Shard {
         details: Details,
     ) -> MetadataResponsePartition {
         let mut seen = self.seen(place, details.sees_shards);
-        if details.is_rdkafka && self.is_moving(place) {
+        let is_hidden = details.delays_leaders && self.hides_leader_of(place);
+        if is_hidden || !self.is_reachable(seen.leader, details.listener) {
             seen.leader = -1;
         }
         let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();

@@ -2,10 +2,11 @@
 //! the nodes of a cluster.
 
 use crate::base::{NodeId, ShardId};
-use crate::cluster::{Metadata, PartitionPlace};
-use crate::runtime::ConnectionId;
+use crate::cluster::{ListenerAddress, Metadata, PartitionPlace};
+use crate::runtime::{ConnectionId, ListenerId};
 use crate::shard::config::address::Endpoint;
 use crate::shard::machine::Shard;
+use crate::wire::StrBytes;
 
 /// A partition's replicas, by broker id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,13 +84,6 @@ impl Shard {
         nodes.flat_map(|it| it.peers.doubted(now)).collect()
     }
 
-    /// A node has just been killed.
-    pub(super) fn has_lost_one(&self) -> bool {
-        let now = self.turn.now.ticks;
-        let nodes = self.nodes.as_ref();
-        nodes.is_some_and(|it| !it.peers.killed(now).is_empty())
-    }
-
     /// The brokers and where this client reaches them: on the listener that it uses.
     pub(in crate::shard::api) fn brokers(
         &self,
@@ -111,69 +105,13 @@ impl Shard {
         brokers.collect()
     }
 
-    /// Leaves out the brokers that can not tell who leads, but never the last one. franz-go would
-    /// ask a silent one, and wait; Java would ask this one again and again, as it is connected.
-    pub(super) fn retain_informed(&self, brokers: &mut Vec<(i32, Endpoint)>) {
-        let now = self.turn.now.ticks;
-        for silent in self.nodes.iter().flat_map(|it| it.peers.silent(now)) {
-            brokers.retain(|(id, _)| *id != silent.broker_id());
-        }
-        if self.metadata.quorum.is_left_out() && brokers.len() > 1 {
-            brokers.retain(|(id, _)| *id != self.config.node.broker_id());
-        }
-    }
-
-    /// Those that stop soon, and those that fell silent a short time ago: a client that hears only
-    /// now who leads in their place would forget the partition, as `is_moving` says.
-    pub(super) fn brokers_left(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
-        let silent = self.waited_for();
-        self.brokers_that(id, |known, node| {
-            known.is_leaving(node) || !known.is_there(node) && silent.contains(&node)
-        })
-    }
-
-    pub(super) fn waited_for(&self) -> Vec<NodeId> {
-        let now = self.turn.now.ticks;
-        let nodes = self.nodes.iter();
-        nodes.flat_map(|it| it.peers.waited_for(now)).collect()
-    }
-
-    /// librdkafka forgets a broker that is not in the answer, and with it the partitions that it
-    /// has there, for a second, even if the same answer names another leader for them. So what a
-    /// lost node has probably led has no leader for a moment: librdkafka asks again after 100 ms,
-    /// and has forgotten the broker by then.
-    pub(super) fn is_moving(&self, place: PartitionPlace) -> bool {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
-            return false;
-        };
-        let set = place.set.and_then(|set| known.set(set));
-        let usual = set.and_then(|set| nodes.peers.contact(*set.nodes.first()?));
-        usual.is_some_and(|usual| usual.is_news(self.turn.now.ticks))
-    }
-
-    /// True while some partitions are moving.
-    pub(super) fn has_news(&self) -> bool {
-        let now = self.turn.now.ticks;
-        let nodes = self.nodes.as_ref();
-        nodes.is_some_and(|it| !it.peers.just_lost(now).is_empty())
-    }
-
-    /// True while clients hear that a broker is lost, and not yet who leads in its place.
-    pub(super) fn tells_of_loss(&self) -> bool {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
-            return false;
-        };
-        let lost = nodes.peers.just_lost(self.turn.now.ticks);
-        !lost.is_empty() && lost.iter().all(|node| !known.is_there(*node))
-    }
-
     /// Nodes of the cluster that are not there now.
     pub(in crate::shard::api) fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
         self.brokers_that(id, |known, node| !known.is_there(node))
     }
 
     /// The nodes of a cluster of which this is so, and where this client reaches them.
-    fn brokers_that(
+    pub(super) fn brokers_that(
         &self,
         id: ConnectionId,
         is_so: impl Fn(&Metadata, NodeId) -> bool,
@@ -187,22 +125,61 @@ impl Shard {
         all.collect()
     }
 
-    /// Where this client reaches another node.
+    /// Where this client reaches another node. None: the node lacks the client's listener.
     pub(in crate::shard::api) fn reach(&self, id: ConnectionId, node: NodeId) -> Option<Endpoint> {
         if node == self.config.node {
             return Some(self.endpoint(id));
         }
         let listener = self.clients.connections.get(id).map(|own| own.listener);
-        let addresses = &self.clients.listeners.addresses;
-        let name = listener.and_then(|listener| addresses.listener(listener));
-        let member = self.metadata.known()?.member(node)?;
-        let same = member
-            .listeners
-            .iter()
-            .find(|it| name.is_some_and(|own| own.name == it.name));
-        let told = same.or(member.listeners.first())?;
-        Some(Endpoint::new(&told.host, told.port))
+        let address = self.address_of(node, listener)?;
+        Some(Endpoint::new(&address.host, address.port))
     }
+
+    /// Whether a client on this listener can be told where the broker is.
+    pub(super) fn is_reachable(&self, broker: i32, listener: Option<ListenerId>) -> bool {
+        let other = NodeId::named_by(broker).filter(|node| *node != self.config.node);
+        self.nodes.is_none() || other.is_none_or(|node| self.address_of(node, listener).is_some())
+    }
+
+    fn address_of(&self, node: NodeId, listener: Option<ListenerId>) -> Option<&ListenerAddress> {
+        let addresses = &self.clients.listeners.addresses;
+        let listener = listener.and_then(|listener| addresses.listener(listener));
+        let name = listener.map_or("", |listener| &listener.name);
+        let known = self.metadata.known()?;
+        let own = known.member(self.config.node);
+        let own = own.map_or(&[][..], |own| &own.listeners);
+        matching_listener(name, own, &known.member(node)?.listeners)
+    }
+
+    /// The `broker.rack` of the node that has this broker id.
+    pub(in crate::shard::api) fn rack_of(&self, broker: i32) -> Option<StrBytes> {
+        let other = NodeId::named_by(broker).filter(|node| *node != self.config.node);
+        let rack = match other.filter(|_| self.nodes.is_some()) {
+            Some(node) => self.metadata.known()?.member(node)?.rack.as_deref(),
+            None => self.config.rack(),
+        };
+        rack.map(|rack| StrBytes::from_string(rack.to_owned()))
+    }
+}
+
+/// The listener among another node's (`theirs`) for a client that uses `name` on this node.
+///
+/// A node that lacks the listener is not reachable, as in Kafka. Its first listener is used only if
+/// names say nothing: the two nodes have none in common, or the client's listener was added at
+/// runtime, and such listeners are not registered (`own`).
+fn matching_listener<'a>(
+    name: &str,
+    own: &[ListenerAddress],
+    theirs: &'a [ListenerAddress],
+) -> Option<&'a ListenerAddress> {
+    let find = |name: &str| theirs.iter().find(|it| it.name == name);
+    find(name).or_else(|| {
+        let is_registered = own.iter().any(|it| it.name == name);
+        let has_common_name = own.iter().any(|it| find(&it.name).is_some());
+        theirs
+            .first()
+            .filter(|_| !(is_registered && has_common_name))
+    })
 }
 
 fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen {
@@ -237,5 +214,37 @@ fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen 
         eligible: ids(&set.eligible),
         suspect: ids(&set.candidates.suspect),
         offline: ids(&gone),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn matching(name: &str, own: &[&str], theirs: &[&str]) -> Option<String> {
+        let address = |name: &&str| ListenerAddress {
+            name: (*name).to_owned(),
+            host: "node".to_owned(),
+            port: 9092,
+        };
+        let [own, theirs] = [own, theirs].map(|all| all.iter().map(address).collect::<Vec<_>>());
+        matching_listener(name, &own, &theirs).map(|it| it.name.clone())
+    }
+
+    #[test]
+    fn a_node_that_lacks_the_clients_listener_is_not_reachable() {
+        let both = ["INSIDE", "OUTSIDE"];
+
+        assert_eq!(
+            matching("OUTSIDE", &both, &both).as_deref(),
+            Some("OUTSIDE")
+        );
+        assert_eq!(matching("OUTSIDE", &both, &["INSIDE"]), None);
+    }
+
+    #[test]
+    fn the_first_listener_is_used_if_names_cannot_be_compared() {
+        assert_eq!(matching("A", &["A"], &["B", "C"]).as_deref(), Some("B"));
+        assert_eq!(matching("ADDED", &["A"], &["A"]).as_deref(), Some("A"));
     }
 }

@@ -79,7 +79,7 @@ impl Shard {
             topics: Vec::with_capacity(request.topic_data.len()),
             parts: Vec::new(),
             missing: 0,
-            may_hold_replies: request.transactional_id.is_none() && self.is_of_rdkafka(&context),
+            may_hold_replies: request.transactional_id.is_none() && self.may_hold_replies(&context),
             unread: Unread {
                 acks: request.acks,
                 wait: match request.acks {

@@ -18,7 +18,6 @@ mod elections;
 mod growth;
 mod handover;
 mod identity;
-mod inquiries;
 mod isolated;
 mod link_traffic;
 mod links;
@@ -48,6 +47,7 @@ mod trusting;
 mod unequal;
 mod unsure;
 mod verification;
+mod workarounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,15 +1,29 @@
-//! What librdkafka hears when it asks who leads a partition after its leader was killed.
+//! The workarounds for librdkafka after a leader was killed or fell silent, and the racks and
+//! leader addresses that clients are told.
 
 use super::handover::introduce;
 use super::{Cluster, End, NODES, Reply};
 use crate::base::{NodeId, Span};
 use crate::shard::tests::name;
+use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, MetadataResponse};
+use crate::wire::messages::{FetchRequest, MetadataRequest, MetadataResponse};
 
 /// One partition, its leader, and a client of another node.
 fn begin(seed: u64) -> (Cluster, usize, End) {
-    let mut cluster = Cluster::formed(seed);
+    with_topic(Cluster::formed(seed))
+}
+
+/// As `begin`, with a broker configuration on every node.
+fn begin_with(name: &'static str, value: &str) -> (Cluster, usize, End) {
+    let mut cluster = Cluster::down(1, 1);
+    cluster.broker_configs.push((name, value.into()));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+    with_topic(cluster)
+}
+
+fn with_topic(mut cluster: Cluster) -> (Cluster, usize, End) {
     cluster.create_topic(0, "t", 1);
     let leader = cluster.leader(0, "t", 0).expect("it is led");
     let client = connect(&mut cluster, (leader + 1) % NODES);
@@ -33,8 +47,15 @@ fn ask_about(
     client: End,
     topics: Option<Vec<MetadataRequestTopic>>,
 ) -> MetadataResponse {
-    let request = MetadataRequest::default().with_topics(topics);
-    let asked = cluster.ask_on(client, &request, 12);
+    send(
+        cluster,
+        client,
+        &MetadataRequest::default().with_topics(topics),
+    )
+}
+
+fn send(cluster: &mut Cluster, client: End, request: &MetadataRequest) -> MetadataResponse {
+    let asked = cluster.ask_on(client, request, 12);
     loop {
         match cluster.reply::<MetadataRequest>(asked) {
             Reply::Pending => cluster.pass(Span::millis(1)),
@@ -52,6 +73,12 @@ fn told(reply: &MetadataResponse, node: usize) -> (i32, bool) {
         .iter()
         .any(|broker| i32::from(broker.node_id) == id);
     (reply.topics[0].partitions[0].leader_id.into(), is_broker)
+}
+
+/// The broker id of the partition's leader, as this node knows it.
+fn leader_id(cluster: &mut Cluster, node: usize) -> i32 {
+    let leader = cluster.leader(node, "t", 0).expect("it has a leader");
+    NodeId(leader as u16).broker_id()
 }
 
 /// It asks again only after a second.
@@ -86,24 +113,8 @@ fn a_client_hears_that_a_broker_is_lost_before_it_hears_of_the_next_leader() {
         let next = NodeId(next as u16).broker_id();
         let news = answers.iter().position(|it| *it == (next, false));
         let news = news.expect("it hears of the next leader");
-        assert_eq!(answers[news - 1], (-1, false), "seed {seed}: {answers:?}");
+        assert_eq!(answers[news - 1].0, -1, "seed {seed}: {answers:?}");
     }
-}
-
-/// Such answers are kept.
-#[test]
-fn who_asks_about_all_topics_hears_of_the_next_leader_as_soon() {
-    let (mut cluster, leader, client) = begin(3);
-
-    cluster.kill(leader);
-    let mut last = (-1, true);
-    for _ in 0..40 {
-        last = told(&ask_about(&mut cluster, client, None), leader);
-        cluster.pass(Span::millis(5));
-    }
-
-    let next = cluster.leader(client.0, "t", 0).expect("another leads");
-    assert_eq!(last, (NodeId(next as u16).broker_id(), false));
 }
 
 /// One that had nothing under way when its broker died asks once, and then only after a second.
@@ -138,102 +149,120 @@ fn a_client_that_asks_again_stays_connected() {
     assert!(!cluster.closed.contains(&client));
 }
 
-/// By default its client would wait a minute for an answer to what is under way. When it hears that
-/// the broker is gone, it sends that to the next leader.
+/// It could lose its last connection, bootstrap again and deadlock.
 #[test]
-fn clients_of_a_node_that_falls_silent_are_made_to_ask_who_leads() {
-    for seed in 0..10 {
-        let (mut cluster, leader, _) = begin(seed);
-        let mut others = (0..NODES).filter(|node| *node != leader);
-        let first = connect(&mut cluster, others.next().expect("there are two"));
-        let second = connect(&mut cluster, others.next().expect("there are two"));
-
-        cluster.cut_off(leader);
-        let silent_since = cluster.net.now();
-        cluster.until("it is disconnected", |it| it.closed.contains(&first));
-        let at_first = told(&ask(&mut cluster, second), leader);
-        // This answer comes when the client can bear it.
-        let (next, _) = told(&ask(&mut cluster, second), leader);
-        let waited = cluster.net.now().since(silent_since);
-        cluster.pass(Span::seconds(2));
-
-        assert_eq!(at_first, (-1, false), "seed {seed}");
-        let leads = cluster.leader(first.0, "t", 0).expect("another leads");
-        assert_eq!(next, NodeId(leads as u16).broker_id(), "seed {seed}");
-        assert!(waited < Span::millis(1_900), "seed {seed}: {waited:?}");
-        let has_asked = !cluster.closed.contains(&second);
-        assert!(has_asked, "seed {seed}: it need not be disconnected");
-    }
-}
-
-/// What it had sent to the silent node has timed out before. It would ask again after a second.
-#[test]
-fn a_client_that_hears_of_a_silent_node_and_does_not_ask_again_is_disconnected_by_each_in_turn() {
-    for seed in 0..10 {
-        let (mut cluster, leader, _) = begin(seed);
-        let others: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
-        let silent = NodeId(leader as u16);
-
-        cluster.cut_off(leader);
-        let silent_since = cluster.net.now();
-        cluster.until("both have given it up", |it| {
-            let mut others = others.iter();
-            others.all(|node| it.metadata(*node).is_some_and(|own| !own.is_there(silent)))
-        });
-        let [first, second] = [0, 1].map(|place| connect(&mut cluster, others[place]));
-        let heard = [first, second].map(|client| told(&ask(&mut cluster, client), leader));
-        cluster.until("it is disconnected", |it| it.closed.contains(&first));
-        let has_one_left = !cluster.closed.contains(&second);
-        cluster.until("it is by both", |it| it.closed.contains(&second));
-        let waited = cluster.net.now().since(silent_since);
-
-        assert_eq!(heard, [(-1, false); 2], "seed {seed}");
-        assert!(has_one_left, "seed {seed}");
-        assert!(waited < Span::millis(1_900), "seed {seed}: {waited:?}");
-    }
-}
-
-/// It was busy, and asks when its own time-out has passed.
-#[test]
-fn who_hears_late_of_a_silent_node_hears_of_its_successor_beside_it() {
-    let (mut cluster, leader, client) = begin(5);
-
-    cluster.cut_off(leader);
-    cluster.pass(Span::seconds(3));
-    let late = connect(&mut cluster, client.0);
-    let (next, is_broker) = told(&ask(&mut cluster, late), leader);
-
-    assert!(next != -1 && next != NodeId(leader as u16).broker_id());
-    assert!(is_broker, "or it forgets the partition for a second");
-    cluster.pass(Span::seconds(10));
-    let (_, is_broker) = told(&ask(&mut cluster, late), leader);
-    assert!(!is_broker, "for a while only");
-}
-
-#[test]
-fn a_node_that_was_silent_and_is_killed_later_is_news_again() {
-    let (mut cluster, leader, client) = begin(7);
-    let others = |node: &usize| *node != leader;
-    cluster.cut_off(leader);
-    cluster.pass(Span::seconds(2));
-    for other in (0..NODES).filter(others) {
-        cluster.net.mend(leader, other);
-    }
-    cluster.until("it leads again", |it| {
-        it.leader(client.0, "t", 0) == Some(leader)
-    });
+fn a_consumer_is_not_disconnected_after_a_death() {
+    let (mut cluster, leader, client) = begin(2);
+    let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(false);
 
     cluster.kill(leader);
-    let late = connect(&mut cluster, client.0);
-    let mut answers = Vec::new();
+    let (heard, _) = told(&send(&mut cluster, client, &request), leader);
+    cluster.pass(Span::seconds(2));
+
+    assert_eq!(heard, -1);
+    assert!(!cluster.closed.contains(&client));
+}
+
+/// Responses with all topics are cached.
+#[test]
+fn a_request_for_all_topics_is_told_the_next_leader() {
+    let (mut cluster, leader, client) = begin(3);
+
+    cluster.kill(leader);
+    let mut last = (-1, true);
     for _ in 0..40 {
-        answers.push(told(&ask(&mut cluster, late), leader));
+        last = told(&ask_about(&mut cluster, client, None), leader);
         cluster.pass(Span::millis(5));
     }
 
-    let news = answers.iter().position(|it| it.0 != -1);
-    let before = news.and_then(|at| answers.get(at.checked_sub(1)?));
-    assert_eq!(before, Some(&(-1, false)), "{answers:?}");
+    assert_eq!(last, (leader_id(&mut cluster, client.0), false));
+}
+
+/// librdkafka gives up the requests that it sent to a broker only when that is no longer listed.
+#[test]
+fn a_silent_node_is_not_listed_however_late_a_disconnected_client_asks() {
+    for (seed, delay_ms) in (0..).zip([0, 20, 50, 100, 200, 300, 600, 1_000, 5_000]) {
+        let (mut cluster, leader, _) = begin(seed);
+        let others: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
+        let [first, second] = [0, 1].map(|place| connect(&mut cluster, others[place]));
+
+        cluster.cut_off(leader);
+        let silent_since = cluster.net.now();
+        cluster.until("it is disconnected", |it| it.closed.contains(&first));
+        let waited = cluster.net.now().since(silent_since);
+        cluster.pass(Span::millis(delay_ms));
+        let again = connect(&mut cluster, first.0);
+        let heard = told(&ask(&mut cluster, again), leader);
+        cluster.pass(Span::seconds(2));
+
+        let next = leader_id(&mut cluster, first.0);
+        assert_eq!(heard, (next, false), "after {delay_ms} ms");
+        assert!(waited < Span::millis(1_900), "seed {seed}: {waited:?}");
+        assert!(cluster.closed.contains(&second), "seed {seed}");
+        assert!(!cluster.closed.contains(&again), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_client_that_asks_the_second_node_keeps_that_connection() {
+    let (mut cluster, leader, _) = begin(5);
+    let others: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
+    let [first, second] = [0, 1].map(|place| connect(&mut cluster, others[place]));
+
+    cluster.cut_off(leader);
+    cluster.until("it is disconnected", |it| it.closed.contains(&first));
+    cluster.pass(Span::millis(100));
+    ask(&mut cluster, second);
+    cluster.pass(Span::seconds(2));
+
+    assert!(!cluster.closed.contains(&second));
+}
+
+#[test]
+fn no_client_is_disconnected_if_the_workarounds_are_switched_off() {
+    let (mut cluster, leader, client) = begin_with("client.workarounds.enable", "false");
+
+    cluster.cut_off(leader);
+    cluster.pass(Span::seconds(4));
+
+    assert_ne!(cluster.leader(client.0, "t", 0), Some(leader));
+    assert!(!cluster.closed.contains(&client));
+}
+
+#[test]
+fn metadata_has_the_rack_of_every_node() {
+    let (mut cluster, _, client) = begin_with("broker.rack", "east");
+
+    let reply = ask(&mut cluster, client);
+
+    let racks: Vec<_> = reply.brokers.iter().map(|it| it.rack.as_deref()).collect();
+    assert_eq!(racks, [Some("east"); NODES]);
+}
+
+#[test]
+fn a_fetch_from_a_follower_names_the_leader_and_its_address() {
+    let (mut cluster, leader, client) = begin(8);
+    let topic = FetchTopic::default()
+        .with_topic_id(ask(&mut cluster, client).topics[0].topic_id)
+        .with_partitions(vec![FetchPartition::default()]);
+
+    let request = FetchRequest::default().with_topics(vec![topic]);
+    let reply = cluster.ask(client.0, &request, 16);
+
+    let id = NodeId(leader as u16).broker_id();
+    assert_eq!(
+        reply.responses[0].partitions[0].current_leader.leader_id,
+        id
+    );
+    let [endpoint] = &reply.node_endpoints[..] else {
+        panic!("one address is expected: {reply:?}");
+    };
+    assert_eq!(endpoint.node_id, id);
+    assert_eq!(endpoint.host.as_str(), format!("node-{leader}"));
+    assert_eq!(endpoint.port, 9092);
 }
 
 /// franz-go asks any broker, and would wait for this one.

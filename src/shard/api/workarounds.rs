@@ -1,0 +1,122 @@
+//! Applies the client workarounds (`connection::workarounds`) that depend on the cluster's state.
+//!
+//! librdkafka asks for the leaders as soon as it loses a broker, often before the other nodes have
+//! noticed. So its response waits until every leader has answered a ping or closed its link.
+//!
+//! If one response names a new leader and omits the previous one from the brokers, librdkafka
+//! forgets the partition's leader for up to a second. So a node stays listed while it shuts down,
+//! and the partitions of one that has just ended are first reported without a leader. To list an
+//! ended node for longer is worse: the client then keeps its reconnect backoff for that broker,
+//! which grows to 10 s over a few restarts.
+
+use crate::base::{NodeId, Span, Ticks};
+use crate::cluster::PartitionPlace;
+use crate::runtime::ConnectionId;
+use crate::shard::config::address::Endpoint;
+use crate::shard::connection::workarounds::Workaround;
+use crate::shard::machine::Shard;
+use crate::shard::timers::Timer;
+use crate::wire::messages::MetadataResponse;
+
+/// A node that does not answer a ping within this time may be busy, and is still named as leader.
+const METADATA_WAIT_MAX: Span = Span::millis(200);
+/// How long after a node's death its partitions are reported without a leader. A client that asks
+/// later loses up to a second, as it does with Kafka.
+const HIDING: Span = Span::millis(60);
+
+impl Shard {
+    /// Schedules the disconnects for a node that is being fenced because it is silent.
+    pub(in crate::shard) fn schedule_disconnects(&mut self, silent: NodeId) {
+        let Some(known) = self.metadata.known() else {
+            return;
+        };
+        let is_ahead = |node| node < self.config.node && node != silent && known.is_there(node);
+        let is_first = !known.nodes().any(|(node, _)| is_ahead(node));
+        let connections = &self.clients.connections;
+        let mut ids = connections.ids();
+        ids.retain(|id| connections.needs(*id, Workaround::Disconnect));
+        let now = self.turn.now.ticks;
+        let due = self
+            .requests
+            .disconnects
+            .schedule_after_silence(ids, is_first, now);
+        self.turn.timers.set(due, Timer::Peers);
+    }
+
+    /// Once per turn: closes the scheduled connections that are due.
+    pub(in crate::shard) fn disconnect_due_clients(&mut self) {
+        let (connections, now) = (&self.clients.connections, self.turn.now.ticks);
+        let is_busy = |id| connections.get(id).is_some_and(|it| !it.awaits_only_data());
+        for id in self.requests.disconnects.take_due(now, is_busy) {
+            if let Some(client) = self.clients.connections.get_mut(id) {
+                client.end_gently();
+                self.clients.connections.touch(id);
+                self.end_fetches_of(id);
+            }
+        }
+    }
+
+    /// Whether the response to a Metadata request that arrived at `asked_at` still has to wait.
+    pub(super) fn must_metadata_wait(&self, id: ConnectionId, asked_at: Ticks) -> bool {
+        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
+            return false;
+        };
+        if self.turn.now.ticks >= asked_at + METADATA_WAIT_MAX {
+            return false;
+        }
+        // The client was told that there is no leader, and would be told the same again.
+        let is_early = self.requests.disconnects.is_scheduled(id) && self.hides_leaders();
+        let leads = |node: NodeId| known.sets().any(|set| set.leader == Some(node));
+        let mut contacts = nodes.peers.contacts();
+        is_early
+            || contacts.any(|(node, it)| it.link.is_some() && it.lived < asked_at && leads(node))
+    }
+
+    /// True while `hides_leader_of` holds for some partitions.
+    pub(super) fn hides_leaders(&self) -> bool {
+        let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
+        contacts.any(|(_, contact)| contact.has_died_within(HIDING, self.turn.now.ticks))
+    }
+
+    /// Whether the partition is reported without a leader, as its preferred leader has just died.
+    pub(super) fn hides_leader_of(&self, place: PartitionPlace) -> bool {
+        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
+            return false;
+        };
+        let set = place.set.and_then(|set| known.set(set));
+        let preferred = set.and_then(|set| nodes.peers.contact(*set.nodes.first()?));
+        preferred.is_some_and(|it| it.has_died_within(HIDING, self.turn.now.ticks))
+    }
+
+    /// Notes a Metadata response, which makes a scheduled disconnect unnecessary. `is_producer`:
+    /// the client needs one if the response lacks a leader because a node has just died.
+    pub(super) fn note_metadata_response(
+        &mut self,
+        id: ConnectionId,
+        response: &MetadataResponse,
+        is_producer: bool,
+    ) {
+        self.requests.disconnects.cancel(id);
+        let now = self.turn.now.ticks;
+        let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        if is_producer
+            && contacts.any(|(_, contact)| contact.has_just_ended(now))
+            && partitions.any(|partition| partition.leader_id == -1)
+        {
+            self.requests.disconnects.schedule_after_death(id, now);
+        }
+    }
+
+    /// Removes the brokers that cannot name the leaders, but never the last one. franz-go would ask
+    /// a silent one, and wait; Java would ask this one again and again, as it is connected.
+    pub(super) fn retain_informed(&self, brokers: &mut Vec<(i32, Endpoint)>) {
+        let now = self.turn.now.ticks;
+        for silent in self.nodes.iter().flat_map(|it| it.peers.silent(now)) {
+            brokers.retain(|(id, _)| *id != silent.broker_id());
+        }
+        if self.metadata.quorum.is_left_out() && brokers.len() > 1 {
+            brokers.retain(|(id, _)| *id != self.config.node.broker_id());
+        }
+    }
+}

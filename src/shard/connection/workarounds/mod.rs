@@ -1,0 +1,57 @@
+//! Workarounds for the behaviour of particular client libraries when a leader changes.
+//!
+//! `Workaround` lists all of them and says which libraries get each. `client.workarounds.enable`
+//! switches them off. The table in `tuning/cluster.md` has the symptoms and the measured gains.
+
+pub mod disconnect;
+pub mod reply_hold;
+
+use super::client_library::Library;
+
+/// A deviation from Kafka's behaviour that only some client libraries need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workaround {
+    /// The client's connection is closed so that it sends a Metadata request; see `disconnect`.
+    Disconnect,
+    /// A Metadata response waits until the leaders are confirmed, and the client learns that a
+    /// leader is gone before it learns the next one; see `api::workarounds`.
+    DelayLeaders,
+    /// Responses are held back after a NOT_LEADER_OR_FOLLOWER; see `reply_hold`.
+    HoldReplies,
+    /// Metadata omits brokers that cannot name the current leaders; see `api::workarounds`.
+    OmitUninformedBrokers,
+    /// An idle connection is closed by a reset. franz-go reads only while it waits for a response,
+    /// so it would write its next request to a closed connection, lose it and pause for 250 ms.
+    /// After a reset the write fails, and it reconnects at once.
+    ResetOnClose,
+}
+
+impl Workaround {
+    pub fn is_needed_by(self, library: Library) -> bool {
+        // An application may replace librdkafka's software name with its own.
+        let may_be_rdkafka = matches!(library, Library::Rdkafka { .. } | Library::Unknown);
+        match self {
+            Self::Disconnect | Self::DelayLeaders | Self::HoldReplies => may_be_rdkafka,
+            Self::OmitUninformedBrokers => !may_be_rdkafka,
+            Self::ResetOnClose => matches!(library, Library::Franz { .. }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn librdkafka_is_disconnected_under_any_name_and_other_known_libraries_are_not() {
+        let is_disconnected =
+            |name| Workaround::Disconnect.is_needed_by(Library::of_software(name, "2.12.0"));
+
+        for name in ["librdkafka", "confluent-kafka-go", "ClickHouse", "billing"] {
+            assert!(is_disconnected(name), "{name}");
+        }
+        for name in ["apache-kafka-java", "kgo", "sarama", "kafka-python"] {
+            assert!(!is_disconnected(name), "{name}");
+        }
+    }
+}
