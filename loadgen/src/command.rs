@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{CommandFactory, Parser, Subcommand};
 use thalweg::cli::manual::{Shell, print_completions, write_pages};
 
+use crate::failure::Failure;
 use crate::limits::LimitsArguments;
 #[cfg(feature = "pull-the-plug")]
 use crate::plug::{PlugArguments, VolatileDisk};
@@ -65,12 +66,12 @@ enum Command {
 }
 
 impl Arguments {
-    pub fn run(self) -> Result<(), String> {
-        match self.command {
-            Command::Produce(run) => run.run(Some(Kind::Produce)),
-            Command::Consume(run) => run.run(Some(Kind::Consume)),
-            Command::E2e(run) => run.run_end_to_end(),
-            Command::Run(run) => run.run(None),
+    pub fn run(self) -> Result<(), Failure> {
+        let done = match self.command {
+            Command::Produce(run) => return run.run(Some(Kind::Produce)),
+            Command::Consume(run) => return run.run(Some(Kind::Consume)),
+            Command::E2e(run) => return run.run_end_to_end(),
+            Command::Run(run) => return run.run(None),
             Command::Presets => {
                 list_presets();
                 Ok(())
@@ -91,13 +92,29 @@ impl Arguments {
                 write_pages(Self::command(), &folder).map_err(|failure| failure.message)
             }
             Command::Kafka { command } => command.run(),
-        }
+        };
+        done.map_err(Failure::from)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flags_take_what_people_type() {
+        let line = "loadgen run --acks all --rate 1k --duration 2m --replication-factor 3 \
+                    --linger-ms 5ms --output json";
+
+        let Command::Run(run) = Arguments::try_parse_from(line.split(' ')).unwrap().command else {
+            panic!("another command");
+        };
+
+        let flags = &run.settings;
+        assert_eq!((flags.acks, flags.rate), (Some(-1), Some(1_000)));
+        assert_eq!((flags.seconds, flags.replicas), (Some(120.0), Some(3)));
+        assert!(run.output.prints_json());
+    }
 
     #[test]
     fn the_commands_of_the_committed_results_are_whole() {

@@ -1,5 +1,6 @@
 //! Several brokers' runs of one plan, side by side: medians, and ratios within each round.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use crate::limits::Bounds;
@@ -169,7 +170,8 @@ impl Comparison {
     }
 
     pub fn summary(&self) -> String {
-        let mut out = String::from("\nmedian of all rounds; in brackets least and most\n");
+        let mut out = self.guarantees();
+        out.push_str("\nmedian of all rounds; in brackets least and most\n");
         for lane in self.lanes.iter().filter(|it| it.failed() > 0) {
             let (failed, all) = (lane.failed(), lane.rounds.len());
             let _ = writeln!(
@@ -182,6 +184,28 @@ impl Comparison {
             self.write(figure, &mut out);
         }
         self.machine.write(&mut out);
+        out
+    }
+
+    /// Each broker's replicas, acks and durability, and a warning if the replicas differ.
+    fn guarantees(&self) -> String {
+        let mut out = String::new();
+        let mut factors = BTreeSet::new();
+        for lane in &self.lanes {
+            let reports = lane.rounds.iter().flatten();
+            let mut all: Vec<_> = reports.filter_map(|it| it.guarantees.as_ref()).collect();
+            all.dedup();
+            for guarantees in all {
+                factors.insert(guarantees.replicas);
+                let _ = write!(out, "\n{}: {guarantees}", lane.name);
+            }
+        }
+        if factors.len() > 1 {
+            out.push_str("\nThe replication factors differ: --replicas sets one for all.");
+        }
+        if !out.is_empty() {
+            out.push('\n');
+        }
         out
     }
 
@@ -365,5 +389,27 @@ mod tests {
         assert!(said.contains("the machine: flushed 2180 MB/s"), "{said}");
         let unknown = compared(Vec::new()).summary();
         assert!(!unknown.contains("the machine"), "{unknown}");
+    }
+
+    #[test]
+    fn a_summary_names_each_brokers_replicas_and_warns_if_they_differ() {
+        let lane = |(name, replicas): (&str, u16)| Lane {
+            name: name.to_string(),
+            rounds: vec![Some(Report {
+                guarantees: Some(thalweg::load::Guarantees {
+                    replicas,
+                    ..Default::default()
+                }),
+                ..Report::default()
+            })],
+        };
+        for other in [1, 3] {
+            let lanes = [("a", 3), ("b", other)].map(lane);
+
+            let said = Comparison::new(lanes.into(), Bounds::default()).summary();
+
+            assert!(said.contains("a: 3 replicas"), "{said}");
+            assert_eq!(said.contains("factors differ"), other == 1, "{said}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::comparison::Lane;
 use crate::entrants::{Entrant, Entry, OWN, Rival, SelfPart};
 use crate::limits::{Marks, Measured};
 use crate::metrics::MetricsUrl;
+use crate::output::create_folder;
 use crate::report::Report;
 use crate::rivals::{KAFKA_VERSION, Kafka, Nodes, Seat, Thalweg};
 use crate::running::Running;
@@ -32,7 +33,8 @@ pub struct Field {
     /// cache; `kafka-flushed`, with flush.messages=1, acknowledged from the disk as Thalweg does;
     /// `thalweg-node`, with listener.layout=node, so that what other shards own goes over the mesh;
     /// `thalweg-ports`, with listener.layout=ports, a port per shard, and no connection moves. Or
-    /// NAME=HOST:PORT, any broker that speaks Kafka without TLS and runs already, anywhere: topics
+    /// NAME=HOST:PORT, any broker that speaks Kafka without TLS and runs already, anywhere (of a
+    /// cluster also several addresses, with commas): topics
     /// named loadgen-* are made there and deleted after each run. If it runs on this machine:
     /// NAME=HOST:PORT,pid=N for its CPU, memory and disk, `,data=DIR` to let that disk rest before
     /// each run, `,metrics=URL` for a Thalweg's shards; what is not named is not reported
@@ -137,11 +139,16 @@ impl Field {
         self.kills.check(self.nodes)?;
         for entrant in self.entrants()? {
             match entrant {
-                Entrant::Running(running) => running.check()?,
+                Entrant::Running(running) => running.bootstrapped()?.check()?,
                 Entrant::Started(rival) => drop(self.folder_of(rival.name())?),
             }
         }
         Ok(())
+    }
+
+    /// Creates the folder for the brokers' data, if one is named: output files may lie in it.
+    pub fn create_data_dir(&self) -> Result<(), String> {
+        self.data_dir.as_deref().map_or(Ok(()), create_folder)
     }
 
     /// Starts the brokers that do not run yet, our own side first, and warms up those that need it
@@ -151,7 +158,7 @@ impl Field {
         let mut contenders = Vec::new();
         for entrant in self.entrants()? {
             contenders.push(match entrant {
-                Entrant::Running(running) => self.running(running),
+                Entrant::Running(running) => self.running(running.bootstrapped()?),
                 Entrant::Started(rival) => self.started(rival)?,
             });
         }
@@ -368,7 +375,14 @@ impl Contender {
         }
         let _pinned = pin(settings.pin.as_deref())?;
         let fail = |error: String| format!("{}: {error}", self.name);
-        let settings = settings.clone().at_its_load(|probe| {
+        let settings = match self.started {
+            // The size of a cluster that is started here has decided its replication factor.
+            Some(_) => Ok(settings.clone()),
+            None => settings
+                .clone()
+                .on_cluster(self.address, &fresh_topic(name)),
+        };
+        let settings = settings.map_err(fail)?.at_its_load(|probe| {
             let plan = probe.plan(self.address, &fresh_topic("probe"));
             let (report, _) = runs::measure("probe", &self.name, &plan, Local::default())?;
             report.produced_rate()

@@ -1,6 +1,9 @@
 //! Who takes part in a comparison, as the command line says it.
 
+use std::net::SocketAddr;
+
 use crate::running::{Running, Trait};
+use crate::settings::parse_address;
 
 /// The name of the own side.
 pub const OWN: &str = "thalweg";
@@ -56,6 +59,8 @@ pub enum Entry {
     Of(Entrant),
     /// Of the broker that was named before.
     About(Trait),
+    /// Another address of the cluster that was named before.
+    Alternative(SocketAddr),
 }
 
 impl Entry {
@@ -70,6 +75,7 @@ impl Entry {
                 let running = Running::parse(text)?;
                 Ok(Self::Of(Entrant::Running(running)))
             }
+            None if text.contains(':') => parse_address(text).map(Self::Alternative),
             None => {
                 let names: Vec<&str> = RIVALS.iter().map(|it| it.name()).collect();
                 let names = names.join(", ");
@@ -87,6 +93,12 @@ impl Entry {
             match (entry, all.last_mut()) {
                 (Self::Of(entrant), _) => all.push(entrant.clone()),
                 (Self::About(own), Some(Entrant::Running(running))) => running.take(own),
+                (Self::Alternative(address), Some(Entrant::Running(running))) => {
+                    running.alternatives.push(*address);
+                }
+                (Self::Alternative(address), _) => {
+                    return Err(format!("{address} needs a name: NAME=HOST:PORT"));
+                }
                 (Self::About(own), _) => {
                     return Err(format!("{}= belongs after NAME=HOST:PORT", own.key()));
                 }
@@ -117,7 +129,7 @@ impl SelfPart {
         for part in parts {
             match (part, &mut found) {
                 (Self::At(running), None) => found = Some(running.clone()),
-                (Self::At(_), Some(_)) => return Err("--self is one broker".into()),
+                (Self::At(other), Some(running)) => running.alternatives.push(other.address),
                 (Self::About(own), Some(running)) => running.take(own),
                 (Self::About(own), None) => {
                     return Err(format!("{}= belongs after --self HOST:PORT", own.key()));
@@ -168,6 +180,18 @@ mod tests {
             let said = gathered(text).unwrap_err();
             assert!(said.contains(why), "{text}: {said}");
         }
+    }
+
+    #[test]
+    fn a_cluster_may_be_named_by_several_addresses() {
+        let parts = ["127.0.0.1:1", "127.0.0.1:2"].map(|it| SelfPart::parse(it).unwrap());
+
+        let own = SelfPart::gather(&parts).unwrap().unwrap();
+        let others = gathered("one=127.0.0.1:1,127.0.0.1:2").unwrap();
+
+        assert_eq!(own.alternatives, [([127, 0, 0, 1], 2).into()]);
+        assert!(matches!(&others[..], [Entrant::Running(it)] if it.alternatives.len() == 1));
+        assert!(gathered("kafka,127.0.0.1:2").is_err());
     }
 
     #[test]

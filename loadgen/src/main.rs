@@ -7,8 +7,11 @@ mod command;
 mod comparison;
 mod contenders;
 mod entrants;
+mod failure;
 mod limits;
 mod metrics;
+mod numbers;
+mod output;
 mod pace;
 mod plot;
 #[cfg(feature = "pull-the-plug")]
@@ -36,9 +39,9 @@ use clap::Parser;
 fn main() -> ExitCode {
     match command::Arguments::parse().run() {
         Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            eprintln!("loadgen: {message}");
-            ExitCode::FAILURE
+        Err(failure) => {
+            eprintln!("loadgen: {}", failure.message);
+            ExitCode::from(failure.exit_code)
         }
     }
 }

@@ -193,7 +193,7 @@ impl ShardsReport {
     pub fn write(&self, out: &mut String) {
         let stalls = self.longest_stalls.iter().map(|it| {
             let most = if it.is_bound { "<= " } else { "" };
-            format!("{most}{:.2} ms on {}", it.ms, it.shard)
+            format!("{most}{:.2} ms on shard {}", it.ms, it.shard)
         });
         let stalls: Vec<String> = stalls.collect();
         let _ = writeln!(out, "  its shards     longest stall {}", stalls.join(", "));
@@ -330,7 +330,7 @@ mod tests {
         let mut text = String::new();
         report.write(&mut text);
         assert!(
-            text.contains("longest stall <= 1.00 ms on 0, 3.00 ms on 1"),
+            text.contains("longest stall <= 1.00 ms on shard 0, 3.00 ms on shard 1"),
             "{text}"
         );
         assert!(text.contains("90.0 % of requests"), "{text}");

@@ -11,6 +11,7 @@ use rig::broker::Recipe;
 use rig::plug::{Plug, Toll};
 use rig::power;
 
+use crate::output::check_writable;
 use crate::report::grouped;
 use crate::rivals::beside_us;
 use crate::runs::origin;
@@ -82,6 +83,7 @@ impl VolatileDisk {
 
 impl PlugArguments {
     pub fn run(self) -> Result<(), String> {
+        check_writable("--summary", self.summary.as_deref())?;
         power::required()?;
         power::own_mounts()?;
         let mut found = fs::read_dir(&self.scratch).into_iter().flatten();

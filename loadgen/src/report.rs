@@ -1,5 +1,6 @@
 //! What a run came to: as a table, and as JSON.
 
+mod judgement;
 mod ledger;
 #[cfg(test)]
 mod tests;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
-use thalweg::load::{Outcome, Side};
+use thalweg::load::{Guarantees, Outcome, Side, error_name};
 use thalweg::runtime::probe::share_reached;
 
 pub use ledger::{GroupReport, LedgerReport};
@@ -75,6 +76,9 @@ pub struct Report {
     /// Of a comparison, from 1; 0 of a run by itself.
     #[serde(default)]
     pub round: usize,
+    /// Replicas, acks and durability. Reports of earlier versions lack them.
+    #[serde(default)]
+    pub guarantees: Option<Guarantees>,
     pub seconds: f64,
     pub batch_records: u32,
     pub batch_bytes: u64,
@@ -93,6 +97,9 @@ pub struct Report {
     pub groups: Vec<GroupReport>,
     /// Records per second that were asked for. Open loops only.
     pub rate_wanted: Option<f64>,
+    /// The share of that rate, from 0 to 1, that the producers kept by their schedule.
+    #[serde(default)]
+    pub rate_kept: Option<f64>,
     /// Consumers followed producers that had no rate: the latency is the producers'.
     #[serde(default)]
     pub is_chase: bool,
@@ -127,6 +134,7 @@ impl Report {
             name: name.to_string(),
             broker_name: broker_name.to_string(),
             round: 0,
+            guarantees: outcome.guarantees.clone(),
             seconds,
             batch_records: outcome.batch_records,
             batch_bytes: outcome.batch_bytes.0,
@@ -143,6 +151,7 @@ impl Report {
             ledger: LedgerReport::new(&outcome.verdict),
             groups: outcome.groups.iter().map(GroupReport::new).collect(),
             rate_wanted: outcome.rate_wanted.map(|it| it as f64),
+            rate_kept: outcome.rate_kept.filter(|_| holds),
             is_chase: outcome.is_chase,
             step: Step::largest(&pace(outcome)).filter(|_| holds),
             errors: outcome.errors(),
@@ -213,6 +222,7 @@ impl Report {
             self.topics_described_in_ms
                 .map_or(String::new(), |ms| format!(", all described in {ms:.1} ms"))
         );
+        self.write_guarantees(&mut out);
         for (name, side) in [("produced", &self.produced), ("consumed", &self.consumed)] {
             if let Some(side) = side {
                 side.write(name, &mut out);
@@ -222,11 +232,11 @@ impl Report {
         if let Some(step) = self.step {
             let _ = writeln!(
                 out,
-                "  p99 by second  {:.2}-fold from {:.0} s on at the most: {} before, {} after",
-                step.fold(),
+                "  p99 over time  largest change after {:.0} s: from {} to {} ({:.2} times)",
                 step.at_seconds,
                 time(step.before_us),
-                time(step.after_us)
+                time(step.after_us),
+                step.fold()
             );
         }
         self.broker.write(&mut out);
@@ -239,10 +249,8 @@ impl Report {
         self.ledger.write(&mut out);
         self.groups.iter().for_each(|it| it.write(&mut out));
         for (code, count) in &self.errors {
-            let _ = writeln!(
-                out,
-                "  refused        {count} batches with Kafka error {code}"
-            );
+            let name = error_name(*code);
+            let _ = writeln!(out, "  refused        {count} batches with {name}");
         }
         if let Some(failure) = &self.failure {
             let _ = writeln!(out, "  BROKE OFF      {failure}");
@@ -255,6 +263,16 @@ impl Report {
 }
 
 impl Report {
+    fn write_guarantees(&self, out: &mut String) {
+        let Some(guarantees) = &self.guarantees else {
+            return;
+        };
+        let _ = writeln!(out, "  guarantees     {guarantees}");
+        if let Some(why) = &guarantees.leaders_not_followed {
+            let _ = writeln!(out, "    a change of leader ends this run: {why}");
+        }
+    }
+
     fn write_rate(&self, out: &mut String) {
         let reached = self.produced.as_ref().and_then(|it| it.records_per_second);
         if let (Some(wanted), Some(reached)) = (self.rate_wanted, reached) {

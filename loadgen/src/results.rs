@@ -17,9 +17,10 @@ use crate::comparison::Comparison;
 use crate::contenders::{Contender, Field};
 use crate::entrants::{Entrant, OWN};
 use crate::limits::Bounds;
+use crate::output::{Output, check_writable, create_folder};
 use crate::presets::Preset;
 use crate::report::Report;
-use crate::runs::{self, Output, origin};
+use crate::runs::{self, origin};
 use crate::settings::{Kind, Settings};
 use crate::versus::in_turn;
 
@@ -168,7 +169,12 @@ impl ResultsArguments {
         // Before anything is written.
         eprint!("{}", origin());
         self.check()?;
-        fs::create_dir_all(&self.out).map_err(|e| format!("{}: {e}", self.out.display()))?;
+        create_folder(&self.out)?;
+        check_writable("--out", Some(&self.out.join("README.md")))?;
+        if let Some(readme) = &self.readme {
+            fs::metadata(readme).map_err(|e| format!("--readme: {}: {e}", readme.display()))?;
+            check_writable("--readme", Some(readme))?;
+        }
         let mut contenders = self.field.start(&self.settings("two-million")?)?;
         // Those that take part in everything come first.
         contenders.sort_by_key(|it| !Party::Unflushed.has(&it.name));

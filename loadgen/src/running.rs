@@ -12,6 +12,7 @@ use thalweg::load::admin::Admin;
 
 use crate::metrics::MetricsUrl;
 use crate::process::ProcessSample;
+use crate::runs::first_that_answers;
 use crate::settings::parse_address;
 use crate::watch::Local;
 
@@ -23,6 +24,8 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 pub struct Running {
     pub name: String,
     pub address: SocketAddr,
+    /// More brokers of the same cluster, for when `address` does not answer.
+    pub alternatives: Vec<SocketAddr>,
     /// Only what was said of it: of a broker elsewhere nothing.
     pub local: Local,
 }
@@ -53,8 +56,16 @@ impl Running {
         Ok(Self {
             name: name.to_string(),
             address,
+            alternatives: Vec::new(),
             local: Local::default(),
         })
+    }
+
+    /// With the first of its addresses that answers.
+    pub fn bootstrapped(self) -> Result<Self, String> {
+        let all = [&[self.address], &self.alternatives[..]].concat();
+        let address = first_that_answers(&all).map_err(|why| format!("{}: {why}", self.name))?;
+        Ok(Self { address, ..self })
     }
 
     pub fn take(&mut self, own: &Trait) {

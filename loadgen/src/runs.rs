@@ -15,11 +15,14 @@ use serde::Serialize;
 use thalweg::base::ByteCount;
 use thalweg::load::admin::Admin;
 use thalweg::load::in_turn::first_answer;
-use thalweg::load::{Latencies, Outcome, run};
+use thalweg::load::{Latencies, Outcome, Plan, run};
 
+use crate::failure::Failure;
 use crate::limits::{Bounds, Marks, Measured};
 use crate::metrics::MetricsUrl;
-use crate::plot::{Formats, draw};
+use crate::numbers::parse_percent;
+use crate::output::Output;
+use crate::plot::draw;
 use crate::presets::{PRESETS, Preset};
 use crate::process::Machine;
 use crate::report::Report;
@@ -82,36 +85,11 @@ pub struct RunArguments {
     /// Do not measure the device
     #[arg(long)]
     pub no_limits: bool,
+    /// With --rate or --load: exit with 3 if the producers fall short of the rate by more than this
+    #[arg(long, value_name = "PERCENT", default_value_t = 5.0, value_parser = parse_percent)]
+    pub rate_tolerance: f64,
     #[command(flatten)]
     pub output: Output,
-}
-
-/// Where a report goes besides the terminal.
-#[derive(Args, Clone, Debug, Default)]
-pub struct Output {
-    /// Write the report as JSON
-    #[arg(long)]
-    pub json: Option<PathBuf>,
-    /// Write the latencies as HdrHistogram percentiles; of several runs each to a file of its own,
-    /// with broker and round in its name
-    #[arg(long)]
-    pub hgrm: Option<PathBuf>,
-    /// Write latency and throughput charts, SVG and PNG, with this name
-    #[arg(long)]
-    pub plot: Option<PathBuf>,
-    /// No PNG beside each SVG; a build without the feature `png` never writes one
-    #[arg(long)]
-    pub svg_only: bool,
-}
-
-impl Output {
-    pub fn formats(&self) -> Formats {
-        #[cfg(feature = "png")]
-        if !self.svg_only {
-            return Formats::SvgAndPng;
-        }
-        Formats::Svg
-    }
 }
 
 /// Everything a report needs to be read years later.
@@ -153,13 +131,14 @@ pub struct Session<'a> {
 
 impl RunArguments {
     /// One record at a time, as the preset for it has it if none is named.
-    pub fn run_end_to_end(mut self) -> Result<(), String> {
+    pub fn run_end_to_end(mut self) -> Result<(), Failure> {
         self.preset.get_or_insert_with(|| "end-to-end".to_string());
         self.run(Some(Kind::EndToEnd))
     }
 
-    pub fn run(self, workload: Option<Kind>) -> Result<(), String> {
+    pub fn run(self, workload: Option<Kind>) -> Result<(), Failure> {
         let (name, settings) = self.settings(workload)?;
+        self.output.check()?;
         let local = Local {
             pids: self.broker_pid.clone(),
             data: self.broker_data.clone(),
@@ -171,14 +150,15 @@ impl RunArguments {
         let before = self.machine()?;
         // For the probe, too: a part of what other cores reach would be another load.
         let pinned = pin(settings.pin.as_deref())?;
-        let settings = settings.at_its_load(|probe| {
+        let topic = self.topic.clone().unwrap_or_else(|| fresh_topic(&name));
+        let settings = settings.on_cluster(address, &topic)?.at_its_load(|probe| {
             let plan = probe.plan(address, &fresh_topic("probe"));
             let (report, _) = measure("probe", &address.to_string(), &plan, Local::default())?;
             report.produced_rate()
         })?;
-        let topic = self.topic.clone().unwrap_or_else(|| fresh_topic(&name));
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
+        self.announce_defaults(&settings);
         let broker = self.broker_name.clone();
         let broker = broker.unwrap_or_else(|| address.to_string());
         let (mut report, outcome) = measure(&name, &broker, &plan, local)?;
@@ -191,7 +171,7 @@ impl RunArguments {
         if let Some(machine) = &machine {
             report = report.against(machine.marks);
         }
-        print!("{}", report.table());
+        self.output.show(&report.table());
         let session = Session {
             kafka_version: None,
             settings: &settings,
@@ -202,10 +182,19 @@ impl RunArguments {
             troubles: &[],
         };
         write(&self.output, &session)?;
-        if report.holds() {
-            Ok(())
-        } else {
-            Err("the run does not hold".into())
+        // The figures of a preset's small size mean nothing, and neither does its rate.
+        let tolerance = (!self.smoke).then_some(self.rate_tolerance);
+        report.judge(&plan, tolerance)
+    }
+
+    /// A bare command loads the broker as hard as it can, which its user may not expect.
+    fn announce_defaults(&self, settings: &Settings) {
+        let has_load = self.preset.is_some() || self.file.is_some() || settings.rate.is_some();
+        if !has_load && settings.seconds.is_none() && settings.records.is_none() {
+            eprintln!(
+                "loadgen: running at full speed for 10 s; choose another load with --rate, \
+                 --duration or --preset"
+            );
         }
     }
 
@@ -244,7 +233,7 @@ impl RunArguments {
 }
 
 /// Of one broker its address, whether it answers or not: the run says why.
-fn first_that_answers(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
+pub fn first_that_answers(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
     // A frozen broker takes connections, too: only its answer counts.
     let greet = |broker| Admin::connect(broker).map(|_| broker);
     let found = match brokers {
@@ -258,7 +247,7 @@ fn first_that_answers(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
 pub fn measure(
     name: &str,
     broker: &str,
-    plan: &thalweg::load::Plan,
+    plan: &Plan,
     local: Local,
 ) -> Result<(Report, Outcome), String> {
     measure_with(name, broker, plan, Watch::new(local, None))
@@ -268,7 +257,7 @@ pub fn measure(
 pub fn measure_with(
     name: &str,
     broker: &str,
-    plan: &thalweg::load::Plan,
+    plan: &Plan,
     mut watch: Watch<'_>,
 ) -> Result<(Report, Outcome), String> {
     let outcome = run(plan, &mut watch).map_err(|error| error.to_string())?;
@@ -291,6 +280,7 @@ pub fn run_preset(preset: &Preset, broker: SocketAddr, smoke: bool) -> Result<Re
         Ok::<_, String>(report)
     };
     let settings = preset.settings(smoke);
+    let settings = settings.on_cluster(broker, &fresh_topic(preset.name))?;
     run(&settings.at_its_load(|probe| run(probe)?.produced_rate())?)
 }
 
@@ -333,12 +323,13 @@ pub fn list_presets() {
             preset.name, preset.scenario, preset.about
         );
     }
+    println!("\nPresets with the same scenario number are variants of one benchmark.");
 }
 
 /// Writes what was asked for. A run that does not hold has no percentiles to write.
 pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
     let (reports, outcomes) = (session.reports, session.outcomes);
-    if let Some(file) = &output.json {
+    if output.json.is_some() || output.prints_json() {
         let command = std::env::args().skip(1).collect();
         let document = Document {
             machine: Machine::here(),
@@ -353,7 +344,12 @@ pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
             troubles: session.troubles,
         };
         let text = serde_json::to_string_pretty(&document).map_err(|e| e.to_string())?;
-        fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
+        if output.prints_json() {
+            println!("{text}");
+        }
+        if let Some(file) = &output.json {
+            fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
+        }
     }
     if let Some(file) = &output.hgrm {
         let files = percentile_files(file, reports);

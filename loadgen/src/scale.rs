@@ -8,10 +8,10 @@ use serde::Serialize;
 use crate::contenders::{Contender, Field};
 use crate::entrants::OWN;
 use crate::limits::Bounds;
+use crate::output::Output;
 use crate::plot::{Curve, draw_scaling};
 use crate::presets::Preset;
 use crate::report::grouped;
-use crate::runs::Output;
 use crate::settings::Settings;
 use crate::versus::finish;
 
@@ -51,6 +51,8 @@ impl ScaleArguments {
         let base = self.settings.clone().or(shape);
         self.settings.check_flags(&base)?;
         self.field.check()?;
+        self.field.create_data_dir()?;
+        self.output.check()?;
         let before = self.field.measure(SECONDS_EACH)?;
         let mut contenders = self.field.start(&Settings {
             partitions: Some(10),
@@ -61,12 +63,12 @@ impl ScaleArguments {
             rivals_up_to: self.rivals_up_to,
             base: &base,
         };
-        let curves = race.run(&mut contenders)?;
+        let curves = race.run(&mut contenders, &self.output)?;
         let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
         for contender in &mut contenders {
             contender.hold_against(machine.marks);
         }
-        print!("{}", describe(&curves));
+        self.output.show(&describe(&curves));
         let runs = || contenders.iter().flat_map(|it| it.rounds.iter().flatten());
         let holds = runs().all(|it| it.0.holds());
         let points = Point::of(&curves);
@@ -89,7 +91,7 @@ pub struct Race<'a> {
 }
 
 impl Race<'_> {
-    pub fn run(&self, contenders: &mut [Contender]) -> Result<Vec<Curve>, String> {
+    pub fn run(&self, contenders: &mut [Contender], output: &Output) -> Result<Vec<Curve>, String> {
         let mut curves = vec![Vec::new(); contenders.len()];
         for partitions in self.steps {
             for (contender, curve) in contenders.iter_mut().zip(&mut curves) {
@@ -102,7 +104,7 @@ impl Race<'_> {
                 };
                 let name = format!("partitions-{partitions}");
                 let report = contender.run(&name, &settings)?;
-                print!("{}", report.table());
+                output.show(&report.table());
                 if let Some(rate) = report.main_side().and_then(|it| it.records_per_second) {
                     curve.push((*partitions, rate));
                 }

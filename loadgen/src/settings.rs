@@ -8,8 +8,14 @@ use std::time::Duration;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use thalweg::base::ByteCount;
+use thalweg::load::admin::Admin;
 use thalweg::load::{Keys, Length, Plan, Workload};
 
+use crate::numbers::{
+    acks_in_toml, count_in_toml, parse_acks, parse_count, parse_milliseconds, parse_rate,
+    parse_seconds, rate_in_toml, seconds_in_toml,
+};
+use crate::runs::fresh_topic;
 use crate::values::{Compression, KeyChoice, Lengths, bytes_in_toml, parse_bytes};
 
 /// How long a probe for the full load takes at most.
@@ -51,9 +57,9 @@ pub struct Settings {
     /// Partitions of each topic
     #[arg(long)]
     pub partitions: Option<u32>,
-    /// Copies of each partition, each on a broker of its own. From 2 on producers want acks=all
-    /// and are idempotent, and from 3 on min.insync.replicas is 2, where nothing else is said
-    #[arg(long)]
+    /// The replication factor; the cluster's default if not given. From 2 on producers use acks=all
+    /// and are idempotent, and from 3 on min.insync.replicas is 2, unless set otherwise
+    #[arg(long, visible_alias = "replication-factor")]
     pub replicas: Option<u16>,
     /// Topic configs, such as retention.bytes=1000000
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
@@ -73,7 +79,7 @@ pub struct Settings {
     pub batch_bytes: Option<u64>,
     /// Only with a rate or a load: milliseconds after which a batch is sent, full or not; 5 if not
     /// given. Without, every batch is full
-    #[arg(long)]
+    #[arg(long, value_parser = parse_milliseconds)]
     pub linger_ms: Option<f64>,
     /// Batches in one request, each for another partition
     #[arg(long)]
@@ -94,7 +100,8 @@ pub struct Settings {
     #[arg(long, conflicts_with = "groups")]
     pub fan_out: Option<f64>,
     /// Seconds after which the first member of each group goes without a word, and comes back
-    #[arg(long)]
+    #[arg(long, value_parser = parse_seconds)]
+    #[serde(deserialize_with = "seconds_in_toml")]
     pub rejoin_every: Option<f64>,
     /// Connections that are opened before and do nothing
     #[arg(long)]
@@ -106,14 +113,20 @@ pub struct Settings {
     /// records are due
     #[arg(long)]
     pub in_flight: Option<u32>,
-    /// -1 or 1: with 0 it would be unknown what was stored
-    #[arg(long, allow_hyphen_values = true)]
+    /// all (or -1) or 1: with 0 it would be unknown what was stored
+    #[arg(long, allow_hyphen_values = true, value_parser = parse_acks)]
+    #[serde(deserialize_with = "acks_in_toml")]
     pub acks: Option<i16>,
+    /// `acks` comes from a preset, which chose it for one replica.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub is_preset_acks: bool,
     /// Producers ask for an id and number their batches, as Java's does by default
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub idempotent: Option<bool>,
-    /// Records per second, all producers together: an open loop
-    #[arg(long)]
+    /// Records per second, all producers together, such as 5000 or 5k: an open loop
+    #[arg(long, value_parser = parse_rate)]
+    #[serde(deserialize_with = "rate_in_toml")]
     pub rate: Option<u64>,
     /// Instead of a rate: an open loop at this part of what a closed loop reaches just before
     #[arg(long, conflicts_with = "rate")]
@@ -123,16 +136,20 @@ pub struct Settings {
     #[serde(deserialize_with = "bytes_in_toml")]
     pub backlog: Option<u64>,
     /// Seconds in which the producers are measured alone before groups read a backlog
-    #[arg(long)]
+    #[arg(long, value_parser = parse_seconds)]
+    #[serde(deserialize_with = "seconds_in_toml")]
     pub lead: Option<f64>,
     /// Seconds before measuring
-    #[arg(long)]
+    #[arg(long, alias = "warmup", value_parser = parse_seconds)]
+    #[serde(deserialize_with = "seconds_in_toml")]
     pub warm_up: Option<f64>,
-    /// Seconds of measuring
-    #[arg(long)]
+    /// Seconds of measuring, or a duration such as 500ms or 5m
+    #[arg(long, visible_alias = "duration", value_parser = parse_seconds)]
+    #[serde(deserialize_with = "seconds_in_toml")]
     pub seconds: Option<f64>,
     /// Records to measure, instead of seconds
-    #[arg(long)]
+    #[arg(long, value_parser = parse_count)]
+    #[serde(deserialize_with = "count_in_toml")]
     pub records: Option<u64>,
     /// What a topic is filled with before it is consumed
     #[arg(long, value_parser = parse_bytes)]
@@ -184,6 +201,9 @@ impl Settings {
             pin: self.pin.or(other.pin),
             in_flight: self.in_flight.or(other.in_flight),
             acks: self.acks.or(other.acks.filter(|_| self.replicas.is_none())),
+            is_preset_acks: self
+                .acks
+                .map_or(other.is_preset_acks, |_| self.is_preset_acks),
             idempotent: self.idempotent.or(other.idempotent),
             rate: self.rate.or(other.rate.filter(|_| self.load.is_none())),
             warm_up: self.warm_up.or(other.warm_up),
@@ -221,6 +241,28 @@ impl Settings {
     pub fn from_file(file: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(file).map_err(|e| format!("{}: {e}", file.display()))?;
         toml::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))
+    }
+
+    /// With the replication factor of `topic` if it exists, or else the cluster's default, unless a
+    /// factor was given.
+    pub fn on_cluster(self, address: SocketAddr, topic: &str) -> Result<Self, String> {
+        if self.replicas.is_some() {
+            return Ok(self);
+        }
+        let plan = self.plan(address, topic);
+        // A wrong plan is refused before the broker is asked, or anything is created there.
+        let connected = plan.check().and_then(|()| Admin::connect(address));
+        let probe = fresh_topic("replicas");
+        let replicas = connected.and_then(|mut admin| admin.default_replicas(&plan, &probe));
+        Ok(self.with_replicas(replicas.map_err(|error| error.to_string())?))
+    }
+
+    fn with_replicas(self, replicas: u16) -> Self {
+        Self {
+            replicas: Some(replicas),
+            acks: self.acks.filter(|_| replicas == 1 || !self.is_preset_acks),
+            ..self
+        }
     }
 
     /// With the rate that a part of the full load is. `rate_of` runs a probe and says how many
@@ -364,6 +406,20 @@ mod tests {
         assert_eq!(said(&plan(Some(1))), (3, 1, true));
         let least = ("min.insync.replicas".to_string(), "2".to_string());
         assert!(plan(None).configs.contains(&least));
+    }
+
+    #[test]
+    fn the_clusters_factor_replaces_a_presets_acks_but_not_those_of_a_flag_or_file() {
+        let acks = |file: &str, replicas| {
+            let preset = crate::presets::Preset::named("two-million").unwrap();
+            let file: Settings = toml::from_str(file).unwrap();
+            let whole = Settings::default().or(file).or(preset.settings(false));
+            let whole = whole.with_replicas(replicas);
+            whole.plan(([127, 0, 0, 1], 9092).into(), "t").acks
+        };
+
+        assert_eq!((acks("", 1), acks("", 3)), (1, -1));
+        assert_eq!((acks("acks = 'all'", 1), acks("acks = 1", 3)), (-1, 1));
     }
 
     #[test]

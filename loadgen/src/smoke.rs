@@ -48,9 +48,15 @@ impl SmokeArguments {
         let running = started.as_ref().map(|it| it.address).or(self.broker);
         let address = running.ok_or("name a broker or a data directory")?;
         let mut failed = 0;
+        let mut shown = None;
         for preset in PRESETS {
             match run_preset(preset, address, true) {
                 Ok(report) if report.holds() => {
+                    let guarantees = report.guarantees.as_ref().map(ToString::to_string);
+                    if guarantees != shown {
+                        println!("{}", guarantees.as_deref().unwrap_or_default());
+                        shown = guarantees;
+                    }
                     let rate = report.main_side().and_then(|it| it.records_per_second);
                     let (name, rate) = (preset.name, grouped(rate.unwrap_or_default()));
                     println!("{name:<18} holds  {rate:>12} records/s");

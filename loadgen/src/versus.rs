@@ -12,10 +12,11 @@ use thalweg::load::Outcome;
 use crate::comparison::Comparison;
 use crate::contenders::{Contender, Field};
 use crate::limits::Bounds;
+use crate::output::{Output, check_writable};
 use crate::presets::Preset;
 use crate::report::Report;
 use crate::results::{ResultsArguments, SECONDS, WARM_UP_SECONDS};
-use crate::runs::{Output, Session, origin, write};
+use crate::runs::{Session, origin, write};
 use crate::scale::Point;
 use crate::settings::Settings;
 
@@ -38,7 +39,7 @@ pub struct VersusArguments {
     summary: Option<PathBuf>,
     /// Write tables and charts into this folder, and its page anew, as `loadgen results` does for
     /// all presets; each run is measured for three seconds if --seconds is not given
-    #[arg(long, conflicts_with_all = ["summary", "json", "hgrm", "plot"])]
+    #[arg(long, conflicts_with_all = ["summary", "format", "json", "hgrm", "plot"])]
     out: Option<PathBuf>,
     /// Write the first table of this file anew, too, from all that lies in the folder
     #[arg(long, value_name = "FILE", requires = "out")]
@@ -58,6 +59,9 @@ impl VersusArguments {
         let settings = self.settings.clone().or(preset.settings(self.smoke));
         self.settings.check_flags(&settings)?;
         self.field.check()?;
+        self.field.create_data_dir()?;
+        self.output.check()?;
+        check_writable("--summary", self.summary.as_deref())?;
         match self.out.take() {
             Some(out) => self.results(out).run(),
             None => self.compare(preset, &settings),
@@ -89,7 +93,8 @@ impl VersusArguments {
         };
         in_turn(self.repeats, &mut contenders, |round, contender| {
             eprintln!("round {round} of {}: {}", self.repeats, contender.name);
-            print!("{}", contender.run(preset.name, settings)?.table());
+            self.output
+                .show(&contender.run(preset.name, settings)?.table());
             Ok(())
         })?;
         let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
@@ -98,7 +103,7 @@ impl VersusArguments {
         }
         let lanes = contenders.iter().map(Contender::lane).collect();
         let summary = Comparison::new(lanes, machine.clone()).summary();
-        print!("{summary}");
+        self.output.show(&summary);
         if let Some(file) = &self.summary {
             let about = format!("{} ({})\n{}", preset.name, preset.about, origin());
             fs::write(file, about + &summary).map_err(|e| format!("{}: {e}", file.display()))?;

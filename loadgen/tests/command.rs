@@ -77,6 +77,21 @@ fn a_preset_that_is_no_run_says_why() {
 }
 
 #[test]
+fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
+    // It takes connections and never answers: a run that had begun would wait for it.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let broker = silent.local_addr().unwrap().to_string();
+    for flag in ["--json", "--hgrm", "--plot"] {
+        let scratch = Scratch::new("output");
+        let file = scratch.0.join("missing/run").display().to_string();
+
+        let said = refusal(&scratch, &[], &["run", "--broker", &broker, flag, &file]);
+
+        assert!(said.contains(&format!("{flag}: cannot write")), "{said}");
+    }
+}
+
+#[test]
 fn the_probe_for_a_load_runs_on_the_cores_of_the_run() {
     let scratch = Scratch::new("pin");
     let run = ["run", "--load", "0.5", "--pin", "5000"];

@@ -21,6 +21,7 @@ use thalweg::base::ByteCount;
 pub use bounds::{Bounds, Measured};
 pub use marks::{Marks, Shares};
 
+use crate::output::{check_writable, create_folder};
 use crate::presets::Preset;
 use crate::process::Machine;
 use crate::runs::run_preset;
@@ -61,6 +62,8 @@ pub struct Limits {
 
 impl LimitsArguments {
     pub fn run(self) -> Result<(), String> {
+        create_folder(&self.dir)?;
+        check_writable("--json", self.json.as_deref())?;
         let limits = Limits::measure(&self.dir, self.seconds_each)?;
         print!("{}", limits.table());
         if let Some(file) = &self.json {

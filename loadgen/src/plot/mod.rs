@@ -96,7 +96,7 @@ fn write(chart: &Chart, name: &Path, kind: &str, formats: Formats) -> Result<(),
     }
 }
 
-fn with_suffix(name: &Path, suffix: &str) -> PathBuf {
+pub fn with_suffix(name: &Path, suffix: &str) -> PathBuf {
     let mut file = name.as_os_str().to_os_string();
     file.push(suffix);
     file.into()

@@ -34,6 +34,7 @@ pub fn two_million() -> Settings {
         producers: Some(1),
         in_flight: Some(5),
         acks: Some(1),
+        is_preset_acks: true,
         warm_up: Some(2.0),
         seconds: Some(10.0),
         ..Settings::default()

@@ -62,6 +62,10 @@ impl LedgerReport {
 
     pub fn write(&self, out: &mut String) {
         let own = &self.verdict;
+        if self.holds && own.acknowledged == 0 {
+            out.push_str("  ledger         empty: no record was acknowledged\n");
+            return;
+        }
         let _ = writeln!(
             out,
             "  ledger         {}: {} records acknowledged, {} read back",

@@ -7,6 +7,7 @@ use thalweg::load::Outcome;
 use super::{Party, ResultsArguments, SCALING, SECONDS_EACH, write_text};
 use crate::contenders::Contender;
 use crate::limits::Bounds;
+use crate::output::Output;
 use crate::plot::{Formats, draw_scaling};
 use crate::report::Report;
 use crate::runs::{self, origin};
@@ -28,7 +29,7 @@ impl ResultsArguments {
         let count = unflushed.count();
         let some = &mut contenders[..count];
         let before = self.field.measure(SECONDS_EACH)?;
-        let curves = race.run(some)?;
+        let curves = race.run(some, &Output::default())?;
         let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
         for contender in &mut *some {
             contender.hold_against(machine.marks);

@@ -1,0 +1,106 @@
+//! Where and in which format a report is written.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use thalweg::cli::arguments::Output as Format;
+
+use crate::plot::{Formats, with_suffix};
+
+/// The flags for a report's format and files.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Output {
+    /// The format on standard output; with json the tables go to standard error [default: text]
+    #[arg(long = "output", value_enum)]
+    pub format: Option<Format>,
+    /// Write the report as JSON
+    #[arg(long)]
+    pub json: Option<PathBuf>,
+    /// Write the latencies as HdrHistogram percentiles; of several runs each to a file of its own,
+    /// with broker and round in its name
+    #[arg(long)]
+    pub hgrm: Option<PathBuf>,
+    /// Write latency and throughput charts, SVG and PNG, with this name
+    #[arg(long)]
+    pub plot: Option<PathBuf>,
+    /// No PNG beside each SVG; a build without the feature `png` never writes one
+    #[arg(long)]
+    pub svg_only: bool,
+}
+
+impl Output {
+    pub fn formats(&self) -> Formats {
+        #[cfg(feature = "png")]
+        if !self.svg_only {
+            return Formats::SvgAndPng;
+        }
+        Formats::Svg
+    }
+
+    pub fn prints_json(&self) -> bool {
+        self.format == Some(Format::Json)
+    }
+
+    /// Prints text for people, where it does not get into the JSON.
+    pub fn show(&self, text: &str) {
+        match self.prints_json() {
+            true => eprint!("{text}"),
+            false => print!("{text}"),
+        }
+    }
+
+    /// Fails if one of the files could not be written after the run.
+    pub fn check(&self) -> Result<(), String> {
+        let chart = self.plot.as_ref().map(|it| with_suffix(it, "-latency.svg"));
+        check_writable("--json", self.json.as_deref())?;
+        check_writable("--hgrm", self.hgrm.as_deref())?;
+        check_writable("--plot", chart.as_deref())
+    }
+}
+
+/// Fails if `flag` names a file that cannot be written. Leaves the file as it is.
+pub fn check_writable(flag: &str, file: Option<&Path>) -> Result<(), String> {
+    let Some(file) = file else {
+        return Ok(());
+    };
+    try_writing(file).map_err(|error| format!("{flag}: cannot write {}: {error}", file.display()))
+}
+
+fn try_writing(file: &Path) -> io::Result<()> {
+    match File::create_new(file) {
+        Ok(_) => fs::remove_file(file),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        Err(_) if file.is_file() || file.is_dir() => {
+            File::options().append(true).open(file).map(drop)
+        }
+        // Opening and closing a named pipe would end its reader's input.
+        Err(_) => Ok(()),
+    }
+}
+
+/// Creates a folder that the run would create anyway, so that output files in it can be checked.
+pub fn create_folder(folder: &Path) -> Result<(), String> {
+    fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_check_of_a_file_changes_nothing_and_refuses_what_cannot_be_written() {
+        let folder = std::env::temp_dir().join(format!("loadgen-output-{}", std::process::id()));
+        create_folder(&folder).unwrap();
+        fs::write(folder.join("old"), "kept").unwrap();
+
+        let is_writable = |name| check_writable("--json", Some(&folder.join(name))).is_ok();
+        let writable = ["old", "new", "missing/new", "."].map(is_writable);
+
+        assert_eq!(writable, [true, true, false, false]);
+        assert_eq!(fs::read_to_string(folder.join("old")).unwrap(), "kept");
+        assert!(!folder.join("new").exists());
+        fs::remove_dir_all(folder).unwrap();
+    }
+}

@@ -1,0 +1,97 @@
+//! Whether a single run succeeded, and what to change if it did not.
+
+use thalweg::load::{Plan, error_name};
+use thalweg::wire::ErrorCode;
+
+use super::{Report, grouped};
+use crate::failure::Failure;
+
+impl Report {
+    /// Fails if the run does not hold, or if it fell short of its rate by more than `tolerance`
+    /// percent. Without a tolerance the rate is not judged.
+    pub fn judge(&self, plan: &Plan, tolerance: Option<f64>) -> Result<(), Failure> {
+        if !self.holds() {
+            return Err(format!("the run does not hold{}", self.cause()).into());
+        }
+        let (Some(kept), Some(wanted), Some(tolerance)) =
+            (self.rate_kept, self.rate_wanted, tolerance)
+        else {
+            return Ok(());
+        };
+        let percent = 100.0 * kept;
+        if percent >= 100.0 - tolerance {
+            return Ok(());
+        }
+        // Real clients make larger batches when they fall behind. Ours are all of one size.
+        let advice = match plan.follows() {
+            true => format!(
+                "; a partition has at most 5 batches of {} records in flight, and --linger-ms and \
+                 --batch-bytes set their size",
+                self.batch_records
+            ),
+            false => String::new(),
+        };
+        Err(Failure::missed_rate(format!(
+            "the rate was missed: the producers kept {percent:.1} % of their schedule of {} \
+             records/s (--rate-tolerance is {tolerance} %){advice}",
+            grouped(wanted)
+        )))
+    }
+
+    /// The first reason why the run does not hold, as the end of a sentence.
+    fn cause(&self) -> String {
+        let refusal = self.errors.keys().next();
+        match (refusal, &self.failure) {
+            _ if !self.ledger.holds => ": what was read differs from what was acknowledged".into(),
+            (Some(&code), _) if code == ErrorCode::MessageTooLarge.code() => format!(
+                ": {}; batches of {} bytes need --configs max.message.bytes={1} or more",
+                error_name(code),
+                self.batch_bytes
+            ),
+            (Some(&code), _) => format!(": the broker refused Produce: {}", error_name(code)),
+            (None, Some(failure)) => format!(": {failure}"),
+            (None, None) => String::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judged(change: impl FnOnce(&mut Report), tolerance: Option<f64>) -> Option<Failure> {
+        let mut report = Report {
+            rate_wanted: Some(2_000.0),
+            batch_bytes: 2_097_222,
+            ..Report::default()
+        };
+        report.ledger.holds = true;
+        change(&mut report);
+        let plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        report.judge(&plan, tolerance).err()
+    }
+
+    #[test]
+    fn a_rate_that_is_missed_by_more_than_the_tolerance_has_an_exit_code_of_its_own() {
+        for (kept, tolerance, exit_code) in [
+            (0.96, Some(5.0), None),
+            (0.94, Some(5.0), Some(3)),
+            (0.0, Some(100.0), None),
+            (0.1, None, None),
+        ] {
+            let failure = judged(|it| it.rate_kept = Some(kept), tolerance);
+
+            assert_eq!(failure.map(|it| it.exit_code), exit_code, "{kept}");
+        }
+    }
+
+    #[test]
+    fn a_refused_batch_is_named_with_its_remedy() {
+        let failure = judged(|it| it.errors.extend([(10, 1)]), Some(5.0)).unwrap();
+
+        assert_eq!(failure.exit_code, 1);
+        for words in ["MESSAGE_TOO_LARGE", "max.message.bytes=2097222"] {
+            assert!(failure.message.contains(words), "{failure:?}");
+        }
+    }
+}
