@@ -245,6 +245,10 @@ pub const PRODUCE_BYTES_PER_TURN_MAX: ByteCount = ByteCount::mib(1);
 /// They take about 150 bytes each.
 pub const REFUSALS_MAX: usize = 20_000;
 
+/// Names of deleted topics, and partitions created under them again, that a shard remembers in
+/// order to check the first sequences of producers. A name takes up to 300 bytes.
+pub const TOPIC_HISTORY_MAX: usize = 10_000;
+
 /// Batches that their topic stores in another codec (`compression.type`) are converted on another
 /// thread, which has other work of the core as well. It gets two lots of a shard at a time, so that
 /// it need not wait for the next one, each of a MiB of decompressed records or one larger batch: a

@@ -70,32 +70,7 @@ impl Shard {
     /// True if all of it is applied.
     fn apply_slice(&mut self, change: &Change, partitions: &mut usize) -> bool {
         let ChangeKind::Topic { topic, what } = &change.kind else {
-            if let ChangeKind::Membership(nodes) = &change.kind {
-                self.tell_clients_of(nodes);
-            }
-            let nodes = match &change.kind {
-                ChangeKind::Membership(nodes) if self.controller.is_some() => Some(nodes),
-                _ => None,
-            };
-            nodes.into_iter().for_each(|nodes| self.tell_fate(nodes));
-            self.copy_change(change);
-            nodes.into_iter().for_each(|_| self.tell_caught_up());
-            match &change.kind {
-                ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
-                ChangeKind::BrokerConfig { .. } => {
-                    self.listener_config_applied();
-                    self.broker_configs_changed();
-                }
-                ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
-                ChangeKind::Moved { topic, sets } => self.move_partitions(topic, sets),
-                ChangeKind::Topic { .. }
-                | ChangeKind::ClusterNamed { .. }
-                | ChangeKind::NodeRegistered { .. }
-                | ChangeKind::ProducerIds { .. }
-                | ChangeKind::QuorumMoved
-                | ChangeKind::Membership(_) => {}
-                ChangeKind::RetentionClock { at } => self.retention_clock_noted(*at),
-            }
+            self.apply_whole(change);
             return true;
         };
         // Nobody finds a topic before its partitions are there, or after they begin to go.
@@ -123,8 +98,41 @@ impl Shard {
         if !is_deletion {
             self.copy_change(change);
         }
+        self.note_in_history(topic, *what, first);
         self.notify_coordinators(topic, *what, first);
         true
+    }
+
+    /// Applies a change other than a topic's, which needs no slices.
+    fn apply_whole(&mut self, change: &Change) {
+        if let ChangeKind::Membership(nodes) = &change.kind {
+            self.tell_clients_of(nodes);
+        }
+        let nodes = match &change.kind {
+            ChangeKind::Membership(nodes) if self.controller.is_some() => Some(nodes),
+            _ => None,
+        };
+        nodes.into_iter().for_each(|nodes| self.tell_fate(nodes));
+        self.copy_change(change);
+        nodes.into_iter().for_each(|_| self.tell_caught_up());
+        match &change.kind {
+            ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
+            ChangeKind::BrokerConfig { .. } => {
+                self.listener_config_applied();
+                self.broker_configs_changed();
+            }
+            ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
+            ChangeKind::Moved { topic, sets } => self.move_partitions(topic, sets),
+            ChangeKind::Topic { .. }
+            | ChangeKind::ClusterNamed { .. }
+            | ChangeKind::NodeRegistered { .. }
+            | ChangeKind::QuorumMoved
+            | ChangeKind::Membership(_) => {}
+            ChangeKind::ProducerIds { first, count } => {
+                (self.owner.topic_history).producer_ids_allocated(*first, *count);
+            }
+            ChangeKind::RetentionClock { at } => self.retention_clock_noted(*at),
+        }
     }
 
     fn copy_change(&mut self, change: &Change) {
@@ -197,6 +205,21 @@ impl Shard {
                 partition = place.partition,
                 "cannot delete the partition's records; the next start deletes them"
             ),
+        }
+    }
+
+    /// Includes partitions that this node does not hold: it may get a replica of them later.
+    fn note_in_history(&mut self, topic: &Topic, what: TopicChange, first: u32) {
+        let history = &mut self.owner.topic_history;
+        match what {
+            TopicChange::Created | TopicChange::Grown { .. } => {
+                let own = topic
+                    .partitions_from(first)
+                    .filter(|it| it.shard == self.id);
+                history.partitions_created(&topic.name, own.map(|place| place.stream));
+            }
+            TopicChange::Deleted => history.topic_deleted(&topic.name),
+            TopicChange::Configured | TopicChange::Replicated => {}
         }
     }
 

@@ -19,6 +19,7 @@ mod produce;
 mod query;
 mod reads;
 mod refusals;
+mod topic_history;
 pub mod unverified;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -41,6 +42,7 @@ use budget::Budget;
 use damage::ReportedDamage;
 use reads::Reads;
 use refusals::Refusals;
+use topic_history::TopicHistory;
 use unverified::Unverified;
 
 /// After a long sleep, links are made anew and the metadata is brought up to date within this.
@@ -73,6 +75,8 @@ pub struct Owner {
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
     pub created_at: Option<Ticks>,
+    /// Which producers must start at sequence 0 in a partition that never had a record.
+    pub topic_history: TopicHistory,
     /// Queries that the journal was too busy for, or the last turn had no time for.
     pending_queries: VecDeque<query::PendingQueries>,
     /// Searches within a batch that go on in the next turn.
@@ -122,6 +126,7 @@ impl Owner {
             unverified: Unverified::default(),
             refusals: Refusals::default(),
             created_at: None,
+            topic_history: TopicHistory::default(),
             pending_queries: VecDeque::new(),
             long_searches: VecDeque::new(),
             has_more_to_answer: false,

@@ -187,6 +187,9 @@ impl Owner {
             let (partitions, journal) = (&mut self.partitions, &mut self.journal);
             let batch = (&part.batch, first);
             match partitions.append_from(journal, part.stream, batch, check, token, now) {
+                Err(LogError::EarlierBatchMissing) if self.must_start_at_zero(part) => {
+                    return Err(self.out_of_order(part, 0, now.ticks));
+                }
                 Err(LogError::EarlierBatchMissing) => {
                     if let Some(error) = self.error_behind_gap(part, 0, now.ticks) {
                         return Err(error);
@@ -262,14 +265,24 @@ impl Owner {
         self.refusals.error_behind_gap(&batch, expected, now)
     }
 
+    #[cold]
+    fn must_start_at_zero(&self, part: &ProducePart) -> bool {
+        let producer_id = part.batch.header.producer_id;
+        self.never_had_a_record(part)
+            && self
+                .topic_history
+                .must_start_at_zero(part.stream, producer_id)
+    }
+
+    fn never_had_a_record(&self, part: &ProducePart) -> bool {
+        let facts = self.partitions.facts(&self.journal, part.stream);
+        facts.is_some_and(|facts| facts.end == Offset(0))
+    }
+
     /// The batch as `Refusals` knows it. None if it has no sequence.
     fn idempotent_batch(&self, part: &ProducePart, now: Ticks) -> Option<Batch> {
         let header = &part.batch.header;
         let is_recent = |created| now.since(created) < NEW_PARTITION_SPAN;
-        let never_had_a_record = || {
-            let facts = self.partitions.facts(&self.journal, part.stream);
-            facts.is_some_and(|facts| facts.end == Offset(0))
-        };
         (header.producer_id >= 0 && header.base_sequence >= 0).then(|| Batch {
             stream: part.stream,
             producer_id: header.producer_id,
@@ -277,7 +290,8 @@ impl Owner {
             sequence: header.base_sequence,
             leader_epoch: self.partitions.leader_epoch(part.stream),
             is_replicated: self.partitions.set_of(part.stream).is_some(),
-            is_new_partition: self.created_at.is_some_and(is_recent) || never_had_a_record(),
+            is_new_partition: self.created_at.is_some_and(is_recent)
+                || self.never_had_a_record(part),
         })
     }
 

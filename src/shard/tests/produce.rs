@@ -266,12 +266,34 @@ fn a_batch_does_not_overtake_the_first_one_of_a_partition_however_old_that_is() 
     assert_eq!(broker.values(socket, "t", 0), [[0], [1], [2]]);
 }
 
+#[test]
+fn a_new_producer_starts_at_sequence_zero_however_often_it_sends_a_later_batch() {
+    let mut broker = Broker::start(2);
+    broker.create_topic("t", 1);
+    let socket = broker.connect();
+    // `send_numbered` uses an id of the first block.
+    assert_eq!(broker.ask(socket, &no_transactions(), 4).producer_id.0, 0);
+
+    let codes = [1, 1, 1, 0, 1].map(|sequence| send_numbered(&mut broker, socket, sequence));
+
+    let retry = ErrorCode::NotLeaderOrFollower.code();
+    let out_of_order = ErrorCode::OutOfOrderSequenceNumber.code();
+    assert_eq!(codes[..2], [retry, out_of_order]);
+    assert_ne!(codes[2], 0);
+    assert_eq!(codes[3..], [0, 0]);
+    assert_eq!(broker.values(socket, "t", 0), [[0], [1]]);
+}
+
 /// OUT_OF_ORDER_SEQUENCE_NUMBER for its oldest batch is fatal for librdkafka.
 #[test]
 fn a_producer_continues_its_sequence_in_a_topic_that_was_created_again() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
+    assert_eq!(broker.ask(socket, &no_transactions(), 4).producer_id.0, 0);
+    let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
+    assert_eq!(broker.ask(socket, &deletion, 5).responses[0].error_code, 0);
+    broker.create_topic("t", 1);
 
     let codes = [57, 58, 57, 58].map(|sequence| send_numbered(&mut broker, socket, sequence));
 

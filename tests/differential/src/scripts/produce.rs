@@ -297,6 +297,9 @@ fn sequences(run: &mut Run, version: i16) -> Outcome {
             version,
         )?;
     }
+    // A partition that never had a record takes sequence 0 only, as in Kafka 4.5 (KAFKA-15591).
+    let plain = vec![(1, Some(records(run, 1).build()))];
+    run.quietly(&produce(version, &topic, plain), version)?;
     send_ahead(run, &sent(run, 1, 5), version)?;
     run.ask("a first one that is not 0", &sent(run, 1, 5), version)?;
     run.ask("and its successor", &sent(run, 1, 7), version)?;
