@@ -168,6 +168,10 @@ impl Growth {
             self.cold.earn_floor();
         }
         self.cold.earn(demand.cold_again);
+        // In most turns neither cache has earned a step.
+        if self.tail.owed < STEP && self.cold.owed < STEP {
+            return;
+        }
         self.rob();
         self.grant(now < self.missed_until);
     }

@@ -90,6 +90,10 @@ impl Listeners {
             self.state = ListenState::Listening;
             actions.serves = true;
         }
+        // Listeners rarely change, and this runs in every turn.
+        if self.bind.is_empty() && self.close.is_empty() && self.open.is_empty() {
+            return;
+        }
         actions.bind.append(&mut self.bind);
         actions.shut.append(&mut self.close);
         match self.state {

@@ -232,7 +232,11 @@ impl Controller {
             self.retries.pop_front();
         }
         let mut changes = Vec::new();
-        for settlement in self.decider.settle(journal) {
+        let settlements = self.decider.settle(journal);
+        if settlements.is_empty() {
+            return changes;
+        }
+        for settlement in settlements {
             if let Ok(change) = &settlement.outcome {
                 changes.push(change.clone());
             }
