@@ -80,7 +80,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.partitions.produce",
     "thalweg.shard.peers",
     "thalweg.shard.peers.claim",
-    "thalweg.shard.peers.comings",
+    "thalweg.shard.peers.events",
     "thalweg.shard.quorum",
     "thalweg.shard.start",
     "thalweg.shard.stop",
@@ -147,6 +147,7 @@ const RENAMED: &[(&str, &str)] = &[
         "thalweg.shard.owner.produce",
         "thalweg.shard.partitions.produce",
     ),
+    ("thalweg.shard.peers.comings", "thalweg.shard.peers.events"),
     ("thalweg.shard.tidings", "thalweg.shard.membership"),
     (
         "thalweg.shard.topic_configs",

@@ -318,7 +318,7 @@ fn flags(options: &Serve) -> impl Iterator<Item = (&'static str, String)> {
                 .as_ref()
                 .map(|path| path.display().to_string()),
         ),
-        ("node.id", number(options.node_id)),
+        ("node.id", number(node_of_flags(options))),
         ("cores", number(options.cores)),
         ("shards", number(options.shards)),
         (
@@ -385,6 +385,14 @@ fn check_pairs(broker: &BrokerConfig, positions: &KeyPositions) -> Result<(), Fa
         }
     }
     Ok(())
+}
+
+/// The number of `--node-id`, which may be given as the broker id of one of `--peers`.
+fn node_of_flags(options: &Serve) -> Option<u16> {
+    // A list that can not be read is refused later, with the reason.
+    let list = options.peers.as_deref().and_then(|it| peers::read(it).ok());
+    let is_listed = |node| list.iter().flatten().any(|peer| peer.node == node);
+    Some(NodeId(options.node_id?).or_by_broker_id(is_listed).0)
 }
 
 fn node(broker: &BrokerConfig) -> Result<Option<NodeId>, Failure> {

@@ -176,3 +176,16 @@ fn directories_come_from_log_dirs_before_log_dir() {
         [PathBuf::from("/b"), home.join("c")]
     );
 }
+
+#[test]
+fn a_node_of_the_list_may_be_named_by_its_broker_id() {
+    let node = |typed, peers| {
+        let settings = resolved_with(&["--node-id", typed, "--peers", peers], &[]);
+        settings.ok().and_then(|settings| settings.node)
+    };
+
+    assert_eq!(node("2000", "localhost:1,localhost:2"), Some(NodeId(2)));
+    assert_eq!(node("3000", "localhost:1,localhost:2"), None);
+    let numbered = "1@localhost:1,1000@localhost:2";
+    assert_eq!(node("1000", numbered), Some(NodeId(1000)));
+}

@@ -35,7 +35,7 @@ use super::machine::Shard;
 use super::message::{Message, Outcome};
 use super::peers::awaited::Waiting;
 use super::peers::claim::Refused;
-use super::peers::comings::Comings;
+use super::peers::events::Comings;
 use super::peers::{News, Peers};
 use super::stop::{EXIT_STORAGE, Leaving};
 use super::timers::Timer;

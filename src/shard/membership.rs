@@ -7,7 +7,7 @@ use crate::cluster::Membership;
 use super::clients::listeners::ListenState;
 use super::config::awaited::Awaited;
 use super::machine::Shard;
-use super::peers::comings::{Fate, Moved, why_gone};
+use super::peers::events::{Fate, Moved, why_gone};
 
 /// Between two complaints about `--peers`.
 const UNLISTED_WAIT: Span = Span::seconds(60);

@@ -17,10 +17,10 @@
 
 pub mod awaited;
 pub mod claim;
-pub mod comings;
 mod connection;
 pub mod contact;
 mod dial_failures;
+pub mod events;
 mod fragments;
 mod greeting;
 pub mod handshake;
