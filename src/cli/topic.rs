@@ -5,7 +5,6 @@ use std::time::Duration;
 use kafka_protocol::protocol::Request;
 use serde_json::json;
 
-use crate::base::NodeId;
 use crate::wire::ErrorCode;
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -220,12 +219,7 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let mut reply = ask_metadata(name, &mut client)?;
-    // A single node that lists its shards as brokers: only the broker ids tell them apart.
-    let is_node = |id| NodeId::named_by(id).is_some_and(|node| node.broker_id() == id);
-    let numbers = match reply.brokers.iter().all(|it| is_node(it.node_id.0)) {
-        true => client.node_numbers(),
-        false => NodeNumbers::BrokerIds,
-    };
+    let numbers = client.node_numbers();
     reply
         .topics
         .sort_by(|left, right| left.name.cmp(&right.name));

@@ -182,8 +182,10 @@ def plain(command, text):
     if command.startswith("config describe") and "json" not in command:
         # What was set elsewhere differs, and with it the columns' widths.
         rows = [line.split() for line in text.splitlines()]
-        shown = [["all", "brokers"]] if "--all-brokers" in command else [["topic"], ["broker"]]
-        return [row for row in rows if row[2:] in shown]
+        if "--all-brokers" in command:
+            # Kafka sets min.insync.replicas for all brokers by itself.
+            return [row for row in rows if row[:1] == ["log.cleaner.delete.retention.ms"]]
+        return [row for row in rows if row[2:] in (["topic"], ["broker"])]
     if command.startswith("config describe") and text.startswith("["):
         # What each was started with differs; with --all that is looked at more closely.
         shown = ("topic", "broker")

@@ -8,7 +8,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::cluster::Nodes;
-use super::support::wait_for;
+use super::support::{Client, batch_of, wait_for};
 
 /// The generator polynomial of CRC-32C. Adding it to any bytes leaves their checksum as it is.
 const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
@@ -120,13 +120,17 @@ fn damage_that_no_other_replica_can_repair_is_named_with_its_offsets() {
         "",
     );
     created.expect("the topic is created");
-    for lines in ["first\n", "second-record\nin\none\n", "last\n"] {
-        produce(&nodes, "lone", lines);
-    }
     let described = nodes.try_to("cluster status --output json", "");
     let status: Value = serde_json::from_str(&described.expect("a status")).expect("JSON");
     let mut all = status["nodes"].as_array().expect("a list").iter();
     let node = all.position(|it| it["replicas"] == 1).expect("one has it");
+    produce(&nodes, "lone", "first\n");
+    // The command would split these lines into batches by when it happens to read them.
+    let batch = batch_of(&[b"second-record", b"in", b"one"]);
+    let leader = Client::try_connect(([127, 0, 0, 1], nodes.ports[0][node]).into());
+    let produced = leader.expect("it listens").produce("lone", 0, Some(batch));
+    assert_eq!(produced, (0, 1));
+    produce(&nodes, "lone", "last\n");
 
     nodes.stop(node);
     alter(&nodes, node, "second-record", &[1]);
