@@ -28,6 +28,8 @@ pub enum Side {
 /// One broker, or a cluster.
 pub struct Brokers {
     pub side: Side,
+    addresses: Vec<SocketAddr>,
+    /// The processes that we started.
     nodes: Vec<Node>,
 }
 
@@ -49,6 +51,22 @@ const KAFKA_SETTINGS: &[&str] = &[
     // As soon as members change, as here: one of a second makes answers depend on the time.
     "group.consumer.assignment.interval.ms=0",
     "group.share.assignment.interval.ms=0",
+    // A transaction that has timed out is aborted soon, as here.
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms=200",
+];
+
+/// What the random sequences need of both.
+const SHARED_SETTINGS: &[&str] = &[
+    // This check deletes empty groups, at a moment that no sequence knows.
+    "offsets.retention.check.interval.ms=86400000",
+    // Single groups may have short timeouts.
+    "group.consumer.min.session.timeout.ms=1000",
+    "group.consumer.min.heartbeat.interval.ms=500",
+    "group.share.min.session.timeout.ms=1000",
+    "group.share.min.heartbeat.interval.ms=500",
+    "group.share.min.record.lock.duration.ms=1000",
+    "group.streams.min.session.timeout.ms=1000",
+    "group.streams.min.heartbeat.interval.ms=500",
 ];
 
 /// Of several nodes, as Thalweg has it by itself.
@@ -96,7 +114,7 @@ impl Brokers {
             command.args(["--set", &format!("controller.quorum.voters={voters}")]);
             let listeners = format!("listeners=PLAINTEXT://{clients},CONTROLLER://{peers}");
             command.args(["--set", &listeners]);
-            for setting in KAFKA_SETTINGS.iter().chain(more) {
+            for setting in KAFKA_SETTINGS.iter().chain(SHARED_SETTINGS).chain(more) {
                 command.args(["--set", setting]);
             }
             for setting in extra {
@@ -105,6 +123,15 @@ impl Brokers {
             start(command, folder, "kafka", seat)
         };
         Self::of(Side::Kafka, seats.iter().map(launch))
+    }
+
+    /// A Kafka that is running already, and is left running.
+    pub fn running_kafka(address: SocketAddr) -> Self {
+        Self {
+            side: Side::Kafka,
+            addresses: vec![address],
+            nodes: Vec::new(),
+        }
     }
 
     pub fn thalweg(
@@ -123,6 +150,9 @@ impl Brokers {
             // What Kafka's server.properties says of these, so that both tell the same source.
             command.args(["--override", "message.max.bytes=1048588"]);
             command.args(["--override", "socket.request.max.bytes=104857600"]);
+            for setting in SHARED_SETTINGS {
+                command.args(["--override", setting]);
+            }
             if count > 1 {
                 // With more cores than there are, no node ties its thread to one that others use.
                 command.args(["--shards", "1", "--cores", "64"]);
@@ -139,8 +169,13 @@ impl Brokers {
 
     /// Nodes that are started all at once, as each waits for the others.
     fn of(side: Side, nodes: impl Iterator<Item = Result<Node, String>>) -> Result<Self, String> {
-        let nodes = nodes.collect::<Result<_, _>>()?;
-        let mut brokers = Self { side, nodes };
+        let nodes: Vec<Node> = nodes.collect::<Result<_, _>>()?;
+        let addresses = nodes.iter().map(|node| node.address).collect();
+        let mut brokers = Self {
+            side,
+            addresses,
+            nodes,
+        };
         let count = brokers.nodes.len();
         let until = Instant::now() + READY;
         for node in &mut brokers.nodes {
@@ -159,7 +194,7 @@ impl Brokers {
 
     /// By which each node is reached, in the order of their ids.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.address).collect()
+        self.addresses.clone()
     }
 
     /// All still running, as they should after every script.

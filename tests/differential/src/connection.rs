@@ -2,7 +2,7 @@
 //! crate alone, so that a mistake of our own codec is not repeated in the judge.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -69,6 +69,13 @@ impl Connection {
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         // An error means that the peer closed; the next receive says so.
         let _ = self.stream.write_all(bytes);
+    }
+
+    /// Ends the connection, and waits until the broker has done so, too.
+    pub fn close(&mut self) {
+        // An error means that the broker has closed it already.
+        let _ = self.stream.shutdown(Shutdown::Write);
+        while self.receive_frame().is_ok() {}
     }
 
     /// The next reply, decoded, and how many bytes of it were left over.

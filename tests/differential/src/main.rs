@@ -4,6 +4,8 @@
 //!
 //! A new script is a function in `scripts/` and a line in its table; the versions it runs over
 //! come from `thalweg::wire::versions`.
+//!
+//! After the scripts, single brokers are sent seeded random sequences (`sequences`).
 
 mod broker;
 mod compare;
@@ -13,10 +15,12 @@ mod normal;
 mod report;
 mod run;
 mod scripts;
+mod sequences;
 mod steady;
 mod tree;
 mod words;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -24,6 +28,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use clap::Parser;
 
 use broker::Brokers;
+use sequences::{Sequences, default_seeds};
 
 #[derive(Parser)]
 struct Arguments {
@@ -43,6 +48,15 @@ struct Arguments {
     /// then not searched for lines that no longer occur
     #[arg(long)]
     only: Vec<String>,
+    /// Only random sequences, of so many seeds
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "nodes"])]
+    seeds: Option<u64>,
+    /// The first of those seeds
+    #[arg(long, value_name = "SEED", default_value = "0", requires = "seeds")]
+    first_seed: u64,
+    /// Sends those sequences to a running Kafka, which needs the settings in `broker.rs`
+    #[arg(long, value_name = "IP:PORT", requires = "seeds")]
+    running_kafka: Option<SocketAddr>,
     /// Prints the differences that are listed, too
     #[arg(long)]
     show_listed: bool,
@@ -68,27 +82,38 @@ fn main() -> ExitCode {
     }
 }
 
+impl Arguments {
+    /// The seeds of the random sequences, if any are to be played.
+    fn seeds(&self) -> Option<Vec<u64>> {
+        match self.seeds {
+            Some(count) => Some((self.first_seed..self.first_seed.saturating_add(count)).collect()),
+            None => (self.nodes == "1" && self.only.is_empty()).then(default_seeds),
+        }
+    }
+}
+
 fn run(arguments: &Arguments) -> Result<bool, String> {
     let folder = &arguments.folder;
     let (thalweg, flags) = (&arguments.thalweg, &arguments.thalweg_flags);
     let (loadgen, settings) = (&arguments.loadgen, &arguments.kafka_settings);
     let nodes = if arguments.nodes == "1" { 1 } else { 3 };
     let mut ours = Brokers::thalweg(thalweg, folder, nodes, flags)?;
-    let mut kafka = Brokers::kafka(loadgen, folder, nodes, settings)?;
+    let mut kafka = match arguments.running_kafka {
+        Some(address) => Brokers::running_kafka(address),
+        None => Brokers::kafka(loadgen, folder, nodes, settings)?,
+    };
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_err(|error| error.to_string())?.as_millis() as i64;
 
-    let plan = scripts::plan(&kafka, &ours, &arguments.only)?;
-    let began = Instant::now();
-    let mut results = scripts::play(&plan, [&kafka, &ours], now);
-    println!("played in {:.0?}", began.elapsed());
-    steady::settle(&plan, [&kafka, &ours], now, &mut results);
-    let report = report::Report {
-        whole: arguments.only.is_empty(),
-        show_listed: arguments.show_listed,
-        show_answers: arguments.show_answers,
-    };
-    let mut well = report.print(&plan, &results);
+    let mut well = arguments.seeds.is_some() || run_scripts(arguments, [&kafka, &ours], now)?;
+    if let Some(seeds) = arguments.seeds() {
+        let sequences = Sequences {
+            addresses: [&kafka, &ours].map(|it| it.addresses()[0]),
+            now,
+            show_answers: arguments.show_answers,
+        };
+        well &= sequences.run(seeds);
+    }
     for broker in [&mut kafka, &mut ours] {
         if !broker.live() {
             println!("{:?} did not survive", broker.side);
@@ -100,4 +125,18 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         let _ = std::fs::remove_dir_all(folder);
     }
     Ok(well)
+}
+
+fn run_scripts(arguments: &Arguments, brokers: [&Brokers; 2], now: i64) -> Result<bool, String> {
+    let plan = scripts::plan(brokers[0], brokers[1], &arguments.only)?;
+    let began = Instant::now();
+    let mut results = scripts::play(&plan, brokers, now);
+    println!("played in {:.0?}", began.elapsed());
+    steady::settle(&plan, brokers, now, &mut results);
+    let report = report::Report {
+        whole: arguments.only.is_empty(),
+        show_listed: arguments.show_listed,
+        show_answers: arguments.show_answers,
+    };
+    Ok(report.print(&plan, &results))
 }

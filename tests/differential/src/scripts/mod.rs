@@ -15,7 +15,7 @@ mod nodes;
 mod offsets;
 mod produce;
 mod renewals;
-mod shares;
+pub mod shares;
 mod streams;
 mod topics;
 mod transactions;

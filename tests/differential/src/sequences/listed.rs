@@ -1,0 +1,44 @@
+//! The differences from Kafka 4.4.0 that the sequences meet and that are intended. A difference
+//! that no longer occurs in its seed fails the run.
+
+use super::outcome::Mismatch;
+use crate::compare::fits;
+
+pub struct Listed {
+    /// The kind of sequence and the step, as a failing seed prints them. `*` stands for anything.
+    step: &'static str,
+    /// The error codes of Kafka and Thalweg.
+    errors: [&'static str; 2],
+    /// A seed that meets the difference. It is one of the default seeds.
+    pub seed: u64,
+    pub why: &'static str,
+}
+
+pub const LISTED: &[Listed] = &[
+    Listed {
+        step: "Transactions Delete*",
+        errors: ["0", "69"],
+        seed: 27,
+        why: "a group that never had members is gone with its last offset; Kafka keeps it until \
+              the next check for expired offsets",
+    },
+    Listed {
+        step: "Share Member(LateHeartbeat(*))",
+        errors: ["69", "25"],
+        seed: 32,
+        why: "a member of a deleted share group gets UNKNOWN_MEMBER_ID, and so joins again",
+    },
+    Listed {
+        step: "Share DeleteOffsets *",
+        errors: ["3", "0"],
+        seed: 232,
+        why: "deleting the offsets of a topic for which the group has none succeeds",
+    },
+];
+
+/// The index of the entry that covers a mismatch in this step.
+pub fn find(step: &str, found: &Mismatch) -> Option<usize> {
+    let errors = [found.kafka.as_str(), found.ours.as_str()];
+    let covers = |it: &Listed| found.name == "error" && it.errors == errors && fits(it.step, step);
+    LISTED.iter().position(covers)
+}
