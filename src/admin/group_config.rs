@@ -58,7 +58,7 @@ impl<'a> GroupValues<'a> {
         for (key, value) in keys.filter_map(|key| Some((key, self.set.get(key.name)?))) {
             key.check(value, self.broker).map_err(AdminError::Config)?;
         }
-        for kind in ["consumer", "share"] {
+        for kind in ["consumer", "share", "streams"] {
             self.check_silence(kind)?;
         }
         Ok(())
@@ -330,23 +330,25 @@ mod tests {
 
     #[test]
     fn a_session_must_be_longer_than_a_heartbeat_interval() {
-        let mut fixed = BrokerConfig::default();
-        for (name, value) in [
-            ("group.share.min.session.timeout.ms", "10000"),
-            ("group.share.heartbeat.interval.ms", "12000"),
-        ] {
-            let key = BrokerKey::find(name).expect("a key");
-            fixed.set(key, value).expect("a value");
-        }
-        let broker = InForce::fixed(&fixed);
-        let check = |value: &str| {
-            let set = ("share.session.timeout.ms".to_owned(), value.to_owned());
-            let set = Overrides::from([set]);
-            (GroupValues { set: &set, broker }).check().is_ok()
-        };
+        for kind in ["consumer", "share", "streams"] {
+            let mut fixed = BrokerConfig::default();
+            for (name, value) in [
+                ("min.session.timeout.ms", "10000"),
+                ("heartbeat.interval.ms", "12000"),
+            ] {
+                let key = BrokerKey::find(&format!("group.{kind}.{name}")).expect("a key");
+                fixed.set(key, value).expect("a value");
+            }
+            let broker = InForce::fixed(&fixed);
+            let check = |value: &str| {
+                let set = (format!("{kind}.session.timeout.ms"), value.to_owned());
+                let set = Overrides::from([set]);
+                (GroupValues { set: &set, broker }).check().is_ok()
+            };
 
-        assert!(check("12001"));
-        assert!(!check("12000"));
+            assert!(check("12001"), "{kind}");
+            assert!(!check("12000"), "{kind}");
+        }
     }
 
     #[test]

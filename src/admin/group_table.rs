@@ -232,7 +232,10 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
     number(
         named!("streams.heartbeat.interval.ms"),
         1,
-        Range::Fixed(5_000, 15_000),
+        Range::Broker(
+            "group.streams.min.heartbeat.interval.ms",
+            "group.streams.max.heartbeat.interval.ms",
+        ),
         "5000",
         "How often members of a streams group are to send heartbeats.",
     ),
@@ -262,7 +265,10 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
     number(
         named!("streams.session.timeout.ms"),
         1,
-        Range::Fixed(45_000, 60_000),
+        Range::Broker(
+            "group.streams.min.session.timeout.ms",
+            "group.streams.max.session.timeout.ms",
+        ),
         "45000",
         "How long a member of a streams group may be silent.",
     ),

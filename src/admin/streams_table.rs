@@ -40,11 +40,39 @@ pub const STREAMS_CONFIGS: &[BrokerKey] = &[
     .default("3000")
     .bounds(Between(0, INT_MAX)),
     key(
+        "group.streams.max.heartbeat.interval.ms",
+        Int,
+        "The longest heartbeat interval that can be set for a single streams group.",
+    )
+    .default("15000")
+    .bounds(Between(1, INT_MAX)),
+    key(
+        "group.streams.max.session.timeout.ms",
+        Int,
+        "The longest session time-out that can be set for a single streams group.",
+    )
+    .default("60000")
+    .bounds(Between(1, INT_MAX)),
+    key(
         "group.streams.max.size",
         Int,
         "The most members of one streams group.",
     )
     .default("2147483647")
+    .bounds(Between(1, INT_MAX)),
+    key(
+        "group.streams.min.heartbeat.interval.ms",
+        Int,
+        "The shortest heartbeat interval that can be set for a single streams group.",
+    )
+    .default("5000")
+    .bounds(Between(1, INT_MAX)),
+    key(
+        "group.streams.min.session.timeout.ms",
+        Int,
+        "The shortest session time-out that can be set for a single streams group.",
+    )
+    .default("45000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.streams.num.standby.replicas",
