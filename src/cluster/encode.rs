@@ -26,6 +26,7 @@ const KIND_CHANGE: u8 = 1;
 pub(super) const KIND_SNAPSHOT: u8 = 2;
 pub(super) const FORMAT: u8 = 1;
 /// An entry, decoded as far as it can be without its predecessors.
+#[expect(clippy::large_enum_variant, reason = "one exists at a time")]
 pub(super) enum Logged<'a> {
     Change(ChangeRecord),
     /// What follows kind and format.

@@ -43,6 +43,7 @@ pub(super) fn replay(slices: &[Slice]) -> Result<Replayed, MetadataError> {
     Ok(replayed)
 }
 
+#[expect(clippy::large_enum_variant, reason = "one exists at a time")]
 enum Entry<'a> {
     Change(super::encode::ChangeRecord),
     Part(Part<'a>),

@@ -2,8 +2,10 @@
 
 use super::*;
 
+type Recovery = fn(&mut World, Producer) -> Result<Producer, TxnError>;
+
 /// The two requests with which a producer gets its next epoch.
-const RECOVERIES: [fn(&mut World, Producer) -> Result<Producer, TxnError>; 2] = [
+const RECOVERIES: [Recovery; 2] = [
     |world, producer| world.renew(producer, false),
     |world, producer| world.begin(Some(producer)),
 ];
