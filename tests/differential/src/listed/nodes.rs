@@ -54,6 +54,7 @@ pub const LISTED: &[Listed] = &[
         ["responses[*].partitions[*].records[0]", "{*}", "absent"],
         ["responses[*].partitions[*].current_leader.leader_id", "-1", "*"],
         ["responses[*].partitions[*].current_leader.leader_epoch", "-1", "*"],
+        ["node_endpoints[*]", "absent", "{node_id=* port=<some> rack=null}"],
     ],  "no follower is offered to readers, so one that is asked names the leader"),
     listed("OffsetForLeaderEpoch", &[
         "nodes/this epoch, as if the next had begun, by 1000",
