@@ -32,6 +32,8 @@ pub struct Claim {
     lived: Ticks,
     /// The one that the metadata have.
     pub registered: u64,
+    /// The process that was last refused, and when it was first refused.
+    refused: Option<(u64, Ticks)>,
 }
 
 impl Claim {
@@ -51,6 +53,12 @@ impl Claim {
     /// Its process has surely ended.
     pub fn ended(&mut self) {
         self.process = 0;
+    }
+
+    /// Notes that a process is refused, and returns when it was refused for the first time.
+    fn refuse(&mut self, process: u64, now: Ticks) -> Ticks {
+        self.refused.take_if(|(refused, _)| *refused != process);
+        self.refused.get_or_insert((process, now)).1
     }
 
     /// True if this process can not be the node, as another one is, and lives.
@@ -88,13 +96,15 @@ impl Peers {
 
     /// Sends a process away that is not the node for which it gives itself out. False: it may be.
     pub(super) fn send_away(&mut self, id: ConnectionId, other: &Hello, now: Ticks) -> bool {
-        let contact = self.contacts.get(&other.from);
-        if !contact.is_some_and(|contact| contact.claim.is_against(other.process, now)) {
+        let contact = self.contacts.get_mut(&other.from);
+        let Some(contact) = contact.filter(|it| it.claim.is_against(other.process, now)) else {
             return false;
-        }
-        // For a moment a node that has restarted is sent away, too, but never while it has a link.
-        let is_linked = contact.is_some_and(|contact| contact.link.is_some());
-        if is_linked && self.may_complain(other.from, now) {
+        };
+        // A node that has restarted is refused for a moment too, and after a power cut its old link
+        // may still be open. Only a ping that was answered since then shows that two processes run.
+        let refused_since = contact.claim.refuse(other.process, now);
+        let are_both_alive = contact.link.is_some() && contact.lived > refused_since;
+        if are_both_alive && self.may_complain(other.from, now) {
             let from = self.connections.get(&id).and_then(|it| it.from);
             tracing::error!(
                 node = other.from.0,

@@ -4,6 +4,7 @@ use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, ELSEWHERE, NODES};
 use crate::base::plant::plant;
 use crate::base::{NodeId, ShardId, Span};
+use crate::runtime::sim::logged;
 use crate::shard::ShardError;
 use crate::shard::peers::claim::REFUSED_MAX;
 
@@ -137,6 +138,20 @@ fn a_copy_of_a_data_directory_never_takes_the_place_of_a_node_that_lives() {
     for node in 0..NODES {
         assert!(stays_beside_its_copy(node), "node {node} was put out");
     }
+}
+
+#[test]
+fn a_copy_that_runs_beside_its_node_is_logged() {
+    let (mut cluster, _) = with_topic(104);
+    cluster.may_end.push(ELSEWHERE);
+
+    let lines = logged(|| {
+        cluster.start_copy(0);
+        cluster.pass(REFUSED_MAX);
+    });
+
+    let is_reported = |line: &String| line.contains("a second process wants to be this node");
+    assert!(lines.iter().any(is_reported), "{lines:?}");
 }
 
 /// It knows neither of the two, and may hear the copy first.
