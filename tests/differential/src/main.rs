@@ -48,7 +48,7 @@ struct Arguments {
     /// then not searched for lines that no longer occur
     #[arg(long)]
     only: Vec<String>,
-    /// Only random sequences, of so many seeds
+    /// Run only the random sequences, with COUNT seeds
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "nodes"])]
     seeds: Option<u64>,
     /// The first of those seeds

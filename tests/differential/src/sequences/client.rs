@@ -12,7 +12,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use crate::connection::{Connection, Received};
 
-/// How long a broker may take to reach an expected state. Only a failing sequence waits so long.
+/// A sequence fails if a broker has not reached an expected state after 25 s.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 const BACKOFF_MIN: Duration = Duration::from_millis(4);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);

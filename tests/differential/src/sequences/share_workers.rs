@@ -26,7 +26,7 @@ const SHORT_LOCK_MS: i32 = 1_000;
 pub enum Handling {
     Accept,
     Reject,
-    /// It releases the record so many times, and then accepts it.
+    /// The worker releases the record the given number of times, and then accepts it.
     Release(i16),
     /// It fails, and releases all records that it fetched from the partition with this one.
     Fail,
