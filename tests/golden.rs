@@ -249,18 +249,13 @@ fn ours(response: FetchResponse) -> FetchReply {
     }
 }
 
-/// Versions in which clients ask only a broker that has announced `transaction.version` 2, and
-/// brokers each other.
-const OF_LATER_TRANSACTIONS: [(i16, i16); 3] = [(24, 5), (26, 5), (28, 5)];
-
 /// What a client asks that this broker does not serve must not be among what it advertises.
 #[test]
 fn every_api_that_was_asked_is_served_or_not_advertised() {
     let served = ApiSet::ENGINE.advertised();
     for frame in frames(true) {
         let row = served.iter().find(|row| row.api_key == frame.key);
-        let is_of_later = OF_LATER_TRANSACTIONS.contains(&(frame.key, frame.version));
-        if let Some(row) = row.filter(|_| !is_of_later) {
+        if let Some(row) = row {
             let range = row.min_version..=row.max_version;
             assert!(range.contains(&frame.version), "{}", frame.about());
         }

@@ -469,8 +469,8 @@ pub struct RequestContext {
     pub slot: Option<Slot>,
     pub to: ReplyTo,
     /// The client's API version, if the request was converted from one that is not decoded
-    /// (`wire::old_admin`).
-    pub older: Option<i16>,
+    /// (`wire::old_admin`, `wire::later`).
+    pub client_version: Option<i16>,
     /// The size of the request frame.
     pub bytes: usize,
     /// When the request was decoded; its latency counts from here.

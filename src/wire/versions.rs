@@ -1,6 +1,6 @@
 //! Which APIs exist, in which versions, and which of them are switched on.
 //!
-//! The ranges are those that Apache Kafka 4.1 advertises, and of 4.4 what `later` serves.
+//! The ranges are those that Apache Kafka 4.4 advertises; `later` serves the newest of some.
 //! kafka-protocol 0.18 decodes all that is accepted; a test compares it with the crate's ranges.
 //! What is newer than that crate has its messages in `shares` and `streams`.
 
@@ -78,9 +78,8 @@ pub const APIS: &[Api] = &[
     api(ApiKey::Fetch, 4, 18, 12),
     api_and_later(ApiKey::ListOffsets, 1, 10, 6),
     api(ApiKey::Metadata, 0, 13, 9),
-    // Version 10 carries topic ids; the crate's messages stop at 9, as Kafka 4.1 does.
-    api(ApiKey::OffsetCommit, 2, 9, 8),
-    api(ApiKey::OffsetFetch, 1, 9, 6),
+    api_and_later(ApiKey::OffsetCommit, 2, 9, 8),
+    api_and_later(ApiKey::OffsetFetch, 1, 9, 6),
     api(ApiKey::FindCoordinator, 0, 6, 3),
     api(ApiKey::JoinGroup, 0, 9, 6),
     api(ApiKey::Heartbeat, 0, 4, 4),
@@ -95,21 +94,20 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DeleteRecords, 0, 2, 2),
     api(ApiKey::InitProducerId, 0, 5, 2),
     api(ApiKey::OffsetForLeaderEpoch, 2, 4, 4),
-    // From version 4 on between brokers only.
-    api(ApiKey::AddPartitionsToTxn, 0, 3, 3),
+    api(ApiKey::AddPartitionsToTxn, 0, 5, 3),
     api(ApiKey::AddOffsetsToTxn, 0, 4, 3),
     api(ApiKey::EndTxn, 0, 5, 3),
-    api(ApiKey::WriteTxnMarkers, 1, 1, 1),
-    api(ApiKey::TxnOffsetCommit, 0, 5, 3),
+    api_and_later(ApiKey::WriteTxnMarkers, 1, 1, 1),
+    api_and_later(ApiKey::TxnOffsetCommit, 0, 5, 3),
     api(ApiKey::DescribeAcls, 1, 3, 2),
     api(ApiKey::CreateAcls, 1, 3, 2),
     api(ApiKey::DeleteAcls, 1, 3, 2),
     api(ApiKey::DescribeConfigs, 1, 4, 4),
     api(ApiKey::AlterConfigs, 0, 2, 2),
-    api(ApiKey::DescribeLogDirs, 1, 4, 2),
+    api_and_later(ApiKey::DescribeLogDirs, 1, 4, 2),
     api(ApiKey::SaslAuthenticate, 0, 2, 2),
     api(ApiKey::CreatePartitions, 0, 3, 2),
-    api(ApiKey::DeleteGroups, 0, 2, 2),
+    api_and_later(ApiKey::DeleteGroups, 0, 2, 2),
     api(ApiKey::ElectLeaders, 0, 2, 2),
     api(ApiKey::IncrementalAlterConfigs, 0, 1, 1),
     api(ApiKey::AlterPartitionReassignments, 0, 1, 0),

@@ -73,6 +73,7 @@ record franz-go "$FRANZ" {} topics produce consume older changes groups deletion
 record java-versions "${JAVA[@]}" Asks {}
 record java-new-groups "${JAVA[@]}" NewGroups {}
 record java-transactions "${JAVA[@]}" TransactionVersions {}
+record java-verification "${JAVA[@]}" Verification {}
 record java-renewals "${JAVA[@]}" Renewals {}
 record java-streams "${JAVA[@]}" StreamsGroups {}
 record java-share-versions "${JAVA[@]}" Shares {}

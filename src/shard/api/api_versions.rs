@@ -24,6 +24,7 @@ impl Shard {
         &mut self,
         id: ConnectionId,
         correlation_id: i32,
+        version: i16,
         earlier: Earlier,
     ) {
         let error = match &earlier.meant {
@@ -35,7 +36,7 @@ impl Shard {
             } => (!self.is_meant(cluster_id, *node_id)).then_some(ErrorCode::RebootstrapRequired),
         };
         let Some(error) = error else {
-            return self.dispatch(id, earlier.frame);
+            return self.dispatch_converted(id, earlier.frame, Some(version));
         };
         match refusal(correlation_id, error) {
             Ok(reply) => self.reply_at_once(id, reply),

@@ -68,11 +68,12 @@ impl Shard {
     /// Decodes a frame and starts its request. If it cannot be decoded, the connection is closed
     /// after the outstanding replies.
     pub(super) fn dispatch(&mut self, id: ConnectionId, frame: Bytes) {
-        self.dispatch_spoken(id, frame, None);
+        self.dispatch_converted(id, frame, None);
     }
 
-    /// `older`: the client's API version, if the frame was converted from one that is not decoded.
-    fn dispatch_spoken(&mut self, id: ConnectionId, frame: Bytes, older: Option<i16>) {
+    /// `client_version`: the client's API version, if the frame was converted from one that is not
+    /// decoded.
+    fn dispatch_converted(&mut self, id: ConnectionId, frame: Bytes, client_version: Option<i16>) {
         let bytes = frame.len();
         let mut body = frame.clone();
         // `wire` denies panics by lint, but the crate that it uses does not, and no input may end
@@ -95,7 +96,10 @@ impl Shard {
         let Some(context) = self.request_context(id, header.reply_to(), bytes) else {
             return;
         };
-        let context = RequestContext { older, ..context };
+        let context = RequestContext {
+            client_version,
+            ..context
+        };
         let client_id = header.client_id.as_ref();
         self.clients.note_client(context, client_id, &mut self.turn);
         match request {
@@ -239,7 +243,7 @@ impl Shard {
             connection: id,
             slot: Some(connection.slots.open()),
             to,
-            older: None,
+            client_version: None,
             bytes,
             since: self.turn.now.ticks,
         })
@@ -259,13 +263,13 @@ impl Shard {
         };
         if old_admin::is_served(key, version) {
             return match old_admin::newer(frame) {
-                Ok(newer) => self.dispatch_spoken(id, newer, Some(version)),
+                Ok(newer) => self.dispatch_converted(id, newer, Some(version)),
                 Err(error) => self.clients.connections.refuse(id, &error, false),
             };
         }
         if later::is_served(key, version) {
             return match later::earlier(frame) {
-                Ok(earlier) => self.dispatch_earlier(id, correlation_id, earlier),
+                Ok(earlier) => self.dispatch_earlier(id, correlation_id, version, earlier),
                 Err(error) => self.clients.connections.refuse(id, &error, false),
             };
         }
@@ -311,7 +315,10 @@ impl Shard {
         if is_answered_at_length(context.to.api) {
             self.clients.resume_decoding(context.connection);
         }
-        let frame = match context.older {
+        let frame = match context.client_version {
+            Some(version) if version > context.to.version => {
+                frame.and_then(|pieces| later::response(context.to.api, pieces))
+            }
             Some(version) => frame.and_then(|pieces| {
                 let older = old_admin::older(context.to.api, version, &pieces.concat());
                 older.map(|frame| vec![frame])

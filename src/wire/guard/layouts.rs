@@ -265,8 +265,14 @@ static KEY_VALUE: Shape = shape(&[TEXT, TEXT]);
 static TASK_OFFSET: Shape = shape(&[TEXT, I32, I64]);
 static STREAMS_GROUP_DESCRIBE: Shape = shape(&[LIST_TEXT, BOOL, BOOL.since(1)]);
 
-// Version 4 has several transactions; it is for brokers.
-static ADD_PARTITIONS_TO_TXN: Shape = shape(&[TEXT, I64, I16, list(&TXN_TOPIC)]);
+static ADD_PARTITIONS_TO_TXN: Shape = shape(&[
+    list(&TXN_ADDITION).since(4),
+    TEXT.until(3),
+    I64.until(3),
+    I16.until(3),
+    list(&TXN_TOPIC).until(3),
+]);
+static TXN_ADDITION: Shape = shape(&[TEXT, I64, I16, BOOL, list(&TXN_TOPIC)]);
 static TXN_TOPIC: Shape = shape(&[TEXT, LIST_I32]);
 static ADD_OFFSETS_TO_TXN: Shape = shape(&[TEXT, I64, I16, TEXT]);
 static END_TXN: Shape = shape(&[TEXT, I64, I16, BOOL]);

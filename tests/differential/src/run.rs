@@ -200,7 +200,12 @@ impl Run {
     fn hear_raw(&mut self, label: &str) -> Outcome {
         match self.connection(0)?.receive_frame() {
             Ok(frame) => {
-                let hex: String = frame.iter().map(|byte| format!("{byte:02x}")).collect();
+                let mut hex: String = frame.iter().map(|byte| format!("{byte:02x}")).collect();
+                for (value, name) in &self.names {
+                    if let Ok(id) = Uuid::parse_str(value) {
+                        hex = hex.replace(&id.simple().to_string(), &format!("<{name}>"));
+                    }
+                }
                 self.keep(label, Answer::Reply(Node::leaf(hex)));
                 Ok(())
             }

@@ -1,4 +1,4 @@
-//! DescribeGroups 0-6, ListGroups 0-5, DeleteGroups 0-2.
+//! DescribeGroups 0-6, ListGroups 0-5, DeleteGroups 0-3.
 
 use std::sync::Arc;
 

@@ -8,6 +8,7 @@ pub mod find_coordinator;
 
 mod consumer_groups;
 mod members;
+mod offset_fetch;
 mod offsets;
 mod streams_groups;
 
@@ -74,7 +75,7 @@ enum Shape {
     Leave(members::Leavers),
     Commit(offsets::Places),
     CommitInTransaction(offsets::Places),
-    Fetch(Vec<offsets::FetchOf>),
+    Fetch(Vec<offset_fetch::FetchOf>),
     Describe(Described),
     /// With the share groups.
     List(Vec<ListedGroup>),
@@ -216,8 +217,14 @@ impl Shard {
             Shape::DescribeStreams(groups) => streams_groups::describe_reply(to, groups, answers),
             Shape::Leave(leavers) => members::leave_reply(to, leavers, answers),
             Shape::Commit(places) => offsets::commit_reply(to, places, answers),
-            Shape::CommitInTransaction(places) => offsets::txn_commit_reply(to, places, answers),
-            Shape::Fetch(groups) => offsets::fetch_reply(to, groups, answers),
+            Shape::CommitInTransaction(places) => {
+                offsets::txn_commit_reply(call.context, places, answers)
+            }
+            Shape::Fetch(groups) => {
+                let has_ids = offsets::has_topic_ids(call.context);
+                let ids_from = self.metadata.known().filter(|_| has_ids);
+                offset_fetch::fetch_reply(to, ids_from, groups, answers)
+            }
             Shape::Describe(groups) => describe::describe_reply(to, groups, answers),
             Shape::List(shares) => describe::list_reply(to, shares, answers),
             Shape::Delete(groups, shares) => describe::delete_reply(to, groups, shares, answers),

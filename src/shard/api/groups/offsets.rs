@@ -1,12 +1,12 @@
-//! OffsetCommit 2-9, TxnOffsetCommit 0-5, OffsetFetch 1-9, OffsetDelete 0.
+//! OffsetCommit 2-10, TxnOffsetCommit 0-6, OffsetDelete 0.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::Uuid;
-use crate::groups::ask::{CommitAsk, Fetched, Holder, MemberAsk, NewOffset};
+use crate::cluster::{Topic, Uuid};
+use crate::groups::ask::{CommitAsk, Holder, MemberAsk, NewOffset};
 use crate::groups::{Answer, Ask, GroupError};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
@@ -16,21 +16,16 @@ use crate::wire::messages::offset_commit_response::{
 use crate::wire::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::wire::messages::offset_fetch_response::*;
 use crate::wire::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use crate::wire::messages::*;
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
-use super::{Shape, code, code_of, owned, owned_or_null, text};
+use super::{Shape, code, code_of, owned, owned_or_null};
 
-/// From this version on OffsetFetch has several groups (KIP-709).
-const GROUPS_SINCE: i16 = 8;
 /// Before this version a generation of an unknown group is ILLEGAL_GENERATION (KIP-848).
 const NO_GROUP_SINCE: i16 = 9;
-/// Before this version a group's error is repeated for each partition.
-const GROUP_ERROR_SINCE: i16 = 2;
 /// From this version on of TxnOffsetCommit there is a code for what the application may abort, and
 /// from the next one on the broker adds the group to the transaction (KIP-890).
 const ABORTABLE_SINCE: i16 = 4;
@@ -50,18 +45,6 @@ struct CommitOf {
     metadata: Option<StrBytes>,
 }
 
-/// One group of an OffsetFetch.
-#[derive(Debug)]
-pub(super) struct FetchOf {
-    group: StrBytes,
-    /// A member of a consumer group, with its epoch.
-    member: Option<(StrBytes, i32)>,
-    /// Partitions with an offset that a transaction may still change are refused (KIP-447).
-    only_stable: bool,
-    /// None: all partitions with committed offsets.
-    topics: Option<Vec<(TopicName, Vec<i32>)>>,
-}
-
 impl Shard {
     pub(in crate::shard::api) fn offset_commit(
         &mut self,
@@ -77,7 +60,7 @@ impl Shard {
             });
             (topic.name, partitions)
         });
-        let (places, offsets) = self.check_commits(topics);
+        let (places, offsets) = self.check_commits(context, topics);
         let nothing = offsets.is_empty();
         let retention = request.retention_time_ms;
         let ask = Ask::Commit(CommitAsk {
@@ -111,7 +94,7 @@ impl Shard {
             });
             (topic.name, partitions)
         });
-        let (places, offsets) = self.check_commits(topics);
+        let (places, offsets) = self.check_commits(context, topics);
         let nothing = offsets.is_empty();
         let member = MemberAsk {
             group: owned(&request.group_id.0),
@@ -138,18 +121,19 @@ impl Shard {
     /// Partitions that exist go to a coordinator; the others are refused here.
     fn check_commits<P: Iterator<Item = CommitOf>>(
         &self,
+        context: RequestContext,
         topics: impl Iterator<Item = (TopicName, P)>,
     ) -> (Places, Vec<NewOffset>) {
         let (mut places, mut offsets) = (Places::new(), Vec::new());
         for (topic, commits) in topics {
-            let name: Arc<str> = owned(&topic.0);
+            let known = self.offsets_topic(context, &topic);
             let mut partitions = Vec::new();
             for own in commits {
-                let refused = self.check_place(&topic, own.index).err();
-                partitions.push((own.index, refused));
-                if refused.is_none() {
+                let place = known.and_then(|known| self.offsets_place(known, own.index));
+                partitions.push((own.index, place.as_ref().err().copied()));
+                if let Ok(place) = place {
                     offsets.push(NewOffset {
-                        place: (name.clone(), own.index),
+                        place,
                         offset: own.offset,
                         leader_epoch: own.leader_epoch,
                         metadata: owned_or_null(own.metadata.as_ref()),
@@ -161,46 +145,6 @@ impl Shard {
         (places, offsets)
     }
 
-    pub(in crate::shard::api) fn offset_fetch(
-        &mut self,
-        context: RequestContext,
-        request: OffsetFetchRequest,
-    ) {
-        let mut groups: Vec<FetchOf> = if context.to.version >= GROUPS_SINCE {
-            let groups = request.groups.into_iter();
-            let of = |own: offset_fetch_request::OffsetFetchRequestGroup| FetchOf {
-                group: own.group_id.0,
-                member: own.member_id.map(|id| (id, own.member_epoch)),
-                only_stable: request.require_stable,
-                topics: own.topics.map(|topics| {
-                    let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.name, topic.partition_indexes))
-                        .collect()
-                }),
-            };
-            groups.map(of).collect()
-        } else {
-            vec![FetchOf {
-                group: request.group_id.0,
-                member: None,
-                only_stable: request.require_stable,
-                topics: request.topics.map(|topics| {
-                    let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.name, topic.partition_indexes))
-                        .collect()
-                }),
-            }]
-        };
-        // All offsets of a group are given once: repeated, those of a large one would fill the
-        // memory.
-        let mut whole = BTreeSet::new();
-        groups.retain(|of| of.topics.is_some() || whole.insert(of.group.clone()));
-        let asks = groups.iter().map(fetch_ask).collect();
-        self.ask_coordinators(context, Shape::Fetch(groups), asks);
-    }
-
     pub(in crate::shard::api) fn offset_delete(
         &mut self,
         context: RequestContext,
@@ -208,15 +152,13 @@ impl Shard {
     ) {
         let (mut shown, mut places) = (Places::new(), Vec::new());
         for topic in request.topics {
-            let name: Arc<str> = owned(&topic.name.0);
+            let known = self.offsets_topic(context, &topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for own in topic.partitions {
                 let index = own.partition_index;
-                let refused = self.check_place(&topic.name, index).err();
-                partitions.push((index, refused));
-                if refused.is_none() {
-                    places.push((name.clone(), index));
-                }
+                let place = known.and_then(|known| self.offsets_place(known, index));
+                partitions.push((index, place.as_ref().err().copied()));
+                places.extend(place);
             }
             shown.push((topic.name, partitions));
         }
@@ -227,29 +169,33 @@ impl Shard {
         self.ask_coordinators(context, Shape::DeleteOffsets(shown), asks);
     }
 
-    fn check_place(&self, name: &TopicName, index: i32) -> Result<(), ErrorCode> {
-        let topic = self.find_topic(name, Uuid::nil());
-        let found = topic.and_then(|topic| self.find_partition(topic, index));
-        found.map(|_| ()).map_err(|error| error.code)
+    /// Finds the topic that a request about offsets names, by name or by id.
+    pub(super) fn offsets_topic(
+        &self,
+        context: RequestContext,
+        name: &TopicName,
+    ) -> Result<&Arc<Topic>, ErrorCode> {
+        let mut id = Uuid::nil();
+        if has_topic_ids(context) {
+            let named = later::id_in_name(name.as_bytes()).filter(|id| !id.is_nil());
+            id = named.ok_or(ErrorCode::UnknownTopicId)?;
+        }
+        self.find_topic(name, id).map_err(|error| error.code)
+    }
+
+    /// The key under which a group stores the offset of this partition.
+    fn offsets_place(&self, topic: &Topic, index: i32) -> Result<(Arc<str>, i32), ErrorCode> {
+        let found = self.find_partition(topic, index);
+        found
+            .map(|_| (topic.name.clone(), index))
+            .map_err(|error| error.code)
     }
 }
 
-fn fetch_ask(of: &FetchOf) -> Ask {
-    let places = of.topics.as_ref().map(|topics| {
-        let of_topic = |(name, partitions): &(TopicName, Vec<i32>)| {
-            let name: Arc<str> = owned(&name.0);
-            let indexes = partitions.iter();
-            indexes
-                .map(|index| (name.clone(), *index))
-                .collect::<Vec<_>>()
-        };
-        topics.iter().flat_map(of_topic).collect()
-    });
-    Ask::Fetch {
-        group: owned(&of.group),
-        member: (of.member.as_ref()).map(|(id, epoch)| (owned(id), *epoch)),
-        places,
-    }
+/// True for OffsetCommit 10, OffsetFetch 10 and TxnOffsetCommit 6. They are the only requests about
+/// offsets that are converted, and their name fields hold topic ids (`wire::later`).
+pub(super) fn has_topic_ids(context: RequestContext) -> bool {
+    context.client_version.is_some()
 }
 
 /// Each partition's error code. Those that were not forwarded come first, as in Kafka.
@@ -325,7 +271,7 @@ pub(super) fn commit_reply(
 }
 
 pub(super) fn txn_commit_reply(
-    to: ReplyTo,
+    context: RequestContext,
     places: Places,
     mut answers: impl Iterator<Item = Answer>,
 ) -> Result<Bytes, WireError> {
@@ -333,7 +279,9 @@ pub(super) fn txn_commit_reply(
         Some(Answer::Committed(results)) => results,
         _ => Vec::new(),
     };
-    for result in &mut results {
+    let to = context.to;
+    // Before version 6 a client knows neither of these errors (KIP-1319).
+    for result in results.iter_mut().filter(|_| !has_topic_ids(context)) {
         let is_of_epochs = Err(GroupError::StaleMemberEpoch);
         if *result == Err(GroupError::GroupNotFound) || *result == is_of_epochs {
             *result = Err(GroupError::IllegalGeneration);
@@ -387,137 +335,6 @@ pub(super) fn delete_reply(
         });
     let response = OffsetDeleteResponse::default().with_topics(topics.collect());
     reply::encode(to, &response)
-}
-
-pub(super) fn fetch_reply(
-    to: ReplyTo,
-    groups: Vec<FetchOf>,
-    answers: impl Iterator<Item = Answer>,
-) -> Result<Bytes, WireError> {
-    let results = answers.map(|answer| match answer {
-        Answer::Fetched(result) => result,
-        _ => Err(GroupError::NotAvailable),
-    });
-    let mut response = OffsetFetchResponse::default();
-    for (of, result) in groups.into_iter().zip(results) {
-        if to.version >= GROUPS_SINCE {
-            response.groups.push(fetched_group(of, result));
-            continue;
-        }
-        let error = result.as_ref().err().copied();
-        let (requested, only_stable) = (of.topics.clone(), of.only_stable);
-        if to.version >= GROUP_ERROR_SINCE {
-            response.error_code = error.map_or(ErrorCode::None.code(), code);
-        } else if let Some(error) = error {
-            response.topics = refused_topics(of, code(error));
-        }
-        for (name, found) in by_topic(requested.as_deref(), result.ok()) {
-            let partitions = found.into_iter().map(|found| {
-                let (found, code) = stable(found, only_stable);
-                OffsetFetchResponsePartition::default()
-                    .with_partition_index(found.place.1)
-                    .with_error_code(code)
-                    .with_committed_offset(found.offset)
-                    .with_committed_leader_epoch(found.leader_epoch)
-                    .with_metadata(Some(metadata(&found)))
-            });
-            let topic = OffsetFetchResponseTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.collect());
-            response.topics.push(topic);
-        }
-    }
-    reply::encode(to, &response)
-}
-
-fn fetched_group(
-    of: FetchOf,
-    result: Result<Vec<Fetched>, GroupError>,
-) -> OffsetFetchResponseGroup {
-    let error = code_of(&result);
-    let topics = by_topic(of.topics.as_deref(), result.ok())
-        .into_iter()
-        .map(|(name, found)| {
-            let partitions = found.into_iter().map(|found| {
-                let (found, code) = stable(found, of.only_stable);
-                OffsetFetchResponsePartitions::default()
-                    .with_partition_index(found.place.1)
-                    .with_error_code(code)
-                    .with_committed_offset(found.offset)
-                    .with_committed_leader_epoch(found.leader_epoch)
-                    .with_metadata(Some(metadata(&found)))
-            });
-            OffsetFetchResponseTopics::default()
-                .with_name(name)
-                .with_partitions(partitions.collect())
-        });
-    OffsetFetchResponseGroup::default()
-        .with_group_id(of.group.into())
-        .with_topics(topics.collect())
-        .with_error_code(error)
-}
-
-/// The offset and its code. A consumer that wants only what is decided asks again for the others.
-fn stable(found: Fetched, only_stable: bool) -> (Fetched, i16) {
-    if !(found.is_held && only_stable) {
-        return (found, ErrorCode::None.code());
-    }
-    let unknown = Fetched {
-        offset: -1,
-        leader_epoch: -1,
-        metadata: None,
-        ..found
-    };
-    (unknown, ErrorCode::UnstableOffsetCommit.code())
-}
-
-fn refused_topics(of: FetchOf, code: i16) -> Vec<OffsetFetchResponseTopic> {
-    let topics = of.topics.unwrap_or_default().into_iter();
-    let topic = |(name, partitions): (TopicName, Vec<i32>)| {
-        let partitions = partitions.into_iter().map(|index| {
-            OffsetFetchResponsePartition::default()
-                .with_partition_index(index)
-                .with_committed_offset(-1)
-                .with_committed_leader_epoch(-1)
-                .with_metadata(Some(StrBytes::default()))
-                .with_error_code(code)
-        });
-        OffsetFetchResponseTopic::default()
-            .with_name(name)
-            .with_partitions(partitions.collect())
-    };
-    topics.map(topic).collect()
-}
-
-/// Groups adjacent partitions by topic, in order. A topic that was requested without partitions is
-/// listed without any. Empty if the group had an error.
-fn by_topic(
-    context: Option<&[(TopicName, Vec<i32>)]>,
-    found: Option<Vec<Fetched>>,
-) -> Vec<(TopicName, Vec<Fetched>)> {
-    let Some(found) = found else {
-        return Vec::new();
-    };
-    let mut topics: Vec<(TopicName, Vec<Fetched>)> = Vec::new();
-    let mut put = |name: TopicName, more: Vec<Fetched>| match topics.last_mut() {
-        Some((last, partitions)) if *last == name => partitions.extend(more),
-        Some(_) | None => topics.push((name, more)),
-    };
-    let mut found = found.into_iter();
-    for (name, partitions) in context.unwrap_or_default() {
-        put(
-            name.clone(),
-            found.by_ref().take(partitions.len()).collect(),
-        );
-    }
-    for found in found {
-        put(TopicName(text(&found.place.0)), vec![found]);
-    }
-    topics
-}
-
-fn metadata(found: &Fetched) -> StrBytes {
-    found.metadata.as_ref().map_or_else(StrBytes::default, text)
 }
 
 #[cfg(test)]

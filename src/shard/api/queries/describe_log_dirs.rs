@@ -1,4 +1,4 @@
-//! DescribeLogDirs 1-4 (KIP-113, KIP-827): the size of each replica here, and the free space.
+//! DescribeLogDirs 1-5 (KIP-113, KIP-827): the size of each replica here, and the free space.
 
 use crate::base::limits::QUERIED_PARTITIONS_MAX;
 use crate::base::{ByteCount, ShardId};

@@ -1,4 +1,4 @@
-//! WriteTxnMarkers 1: ends the transaction of a producer in the partitions that are named.
+//! WriteTxnMarkers 1-2: ends the transaction of a producer in the partitions that are named.
 //! Operators send it, with `kafka-transactions abort`, for one that its coordinator has forgotten.
 
 use std::collections::BTreeMap;

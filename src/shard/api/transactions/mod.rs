@@ -1,8 +1,9 @@
-//! Requests about transactions: AddPartitionsToTxn 0-3, AddOffsetsToTxn 0-4, EndTxn 0-5,
+//! Requests about transactions: AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5,
 //! DescribeTransactions 0 and ListTransactions 0-2, and InitProducerId with a transactional id.
 //!
 //! Each goes to the coordinators of the ids that it names, and is answered when all have replied.
 
+mod add_partitions;
 pub mod links;
 pub mod markers;
 pub mod relay;
@@ -15,7 +16,6 @@ use regex::Regex;
 
 use crate::base::ShardId;
 use crate::base::re2::{self, Alphabet};
-use crate::cluster::Uuid;
 use crate::groups::{GroupError, OFFSETS_TOPIC};
 use crate::journal::StreamId;
 use crate::shard::api::calls::Call;
@@ -25,9 +25,6 @@ use crate::shard::message::{Message, Place, RequestContext, TxnMessage};
 use crate::shard::timers::Token;
 use crate::txn::ask::{Described, Filter, Listed};
 use crate::txn::{Answer, Ask, CLIENT_TAG, Producer, TRANSACTIONS_TOPIC, Then, TxnError};
-use crate::wire::messages::add_partitions_to_txn_response::{
-    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
-};
 use crate::wire::messages::describe_transactions_response::{TopicData, TransactionState};
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
@@ -54,7 +51,7 @@ pub struct TransactionCall {
 #[derive(Debug)]
 pub(in crate::shard::api) enum Shape {
     Begin,
-    Add(Vec<(TopicName, Vec<i32>)>),
+    Add(Vec<add_partitions::Addition>),
     AddOffsets,
     End,
     Describe(Vec<TransactionalId>),
@@ -65,47 +62,6 @@ pub(in crate::shard::api) enum Shape {
 type Target = Result<(ShardId, u32), TxnError>;
 
 impl Shard {
-    pub(in crate::shard::api) fn add_partitions_to_txn(
-        &mut self,
-        context: RequestContext,
-        request: AddPartitionsToTxnRequest,
-    ) {
-        let topics = request.v3_and_below_topics.into_iter();
-        let topics: Vec<_> = topics.map(|topic| (topic.name, topic.partitions)).collect();
-        let is_missing = |name: &TopicName, index: i32| {
-            let topic = self.find_topic(name, Uuid::nil());
-            topic.and_then(|it| self.find_partition(it, index)).is_err()
-        };
-        let mut missing = Vec::new();
-        for (name, partitions) in &topics {
-            let codes = partitions
-                .iter()
-                .map(|index| match is_missing(name, *index) {
-                    true => ErrorCode::UnknownTopicOrPartition,
-                    false => ErrorCode::OperationNotAttempted,
-                });
-            missing.push(codes.collect::<Vec<_>>());
-        }
-        if (missing.iter().flatten()).any(|code| *code == ErrorCode::UnknownTopicOrPartition) {
-            // None is added if one can not be.
-            let frame = added(context.to, topics, missing.into_iter().flatten());
-            return self.send_reply(context, frame.map(|frame| vec![frame]));
-        }
-        let places = topics.iter().flat_map(|(name, partitions)| {
-            let name: Arc<str> = name.as_str().into();
-            partitions.iter().map(move |index| (name.clone(), *index))
-        });
-        let ask = Ask::Add {
-            id: owned(&request.v3_and_below_transactional_id),
-            producer: Producer {
-                id: request.v3_and_below_producer_id.0,
-                epoch: request.v3_and_below_producer_epoch,
-            },
-            places: places.collect(),
-        };
-        self.ask_about_transactions(context, Shape::Add(topics), vec![ask]);
-    }
-
     pub(in crate::shard::api) fn add_offsets_to_txn(
         &mut self,
         context: RequestContext,
@@ -342,10 +298,7 @@ impl Shard {
         let mut answers = call.answers.into_iter().flatten();
         let frame = match call.shape {
             Shape::Begin => begun(to, answers.next()),
-            Shape::Add(topics) => {
-                let code = code_of(answers.next(), to.version >= FENCED_SINCE);
-                added(to, topics, std::iter::repeat(code))
-            }
+            Shape::Add(additions) => add_partitions::response(to, additions, answers),
             Shape::AddOffsets => {
                 let code = code_of(answers.next(), to.version >= FENCED_SINCE).code();
                 reply::encode(
@@ -396,27 +349,6 @@ fn ended(to: ReplyTo, answer: Option<Answer>) -> Result<Bytes, WireError> {
         .with_error_code(code_of(answer, to.version >= FENCED_SINCE).code())
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch);
-    reply::encode(to, &response)
-}
-
-fn added(
-    to: ReplyTo,
-    topics: Vec<(TopicName, Vec<i32>)>,
-    mut codes: impl Iterator<Item = ErrorCode>,
-) -> Result<Bytes, WireError> {
-    let results = topics.into_iter().map(|(name, partitions)| {
-        let results = partitions.into_iter().map(|index| {
-            let code = codes.next().unwrap_or(ErrorCode::None);
-            AddPartitionsToTxnPartitionResult::default()
-                .with_partition_index(index)
-                .with_partition_error_code(code.code())
-        });
-        AddPartitionsToTxnTopicResult::default()
-            .with_name(name)
-            .with_results_by_partition(results.collect())
-    });
-    let response =
-        AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results.collect());
     reply::encode(to, &response)
 }
 

@@ -20,21 +20,6 @@ pub const LISTED: &[Listed] = &[
         ["api_keys[51]", "{api_key=51 min_version=0 max_version=0}", "absent"],
     ],  "there is no security yet: no SASL, delegation tokens or credentials"),
     listed("ApiVersions", &["list/all"], &[
-        ["api_keys[24].max_version", "5", "3"],
-        ["api_keys[27].max_version", "2", "1"],
-    ],  "later versions are for brokers"),
-    listed("ApiVersions", &["list/all"], &[
-        ["api_keys[8].max_version", "10", "9"],
-        ["api_keys[9].max_version", "10", "9"],
-        ["api_keys[28].max_version", "6", "5"],
-    ],  "offsets are committed by the topic's name: clients that would name its id use that, too"),
-    listed("ApiVersions", &["list/all"], &[
-        ["api_keys[35].max_version", "5", "4"],
-        ["api_keys[42].max_version", "3", "2"],
-    ],  "what these add could only be empty: no directory is cordoned, no plug-in has words"),
-    listed("ApiVersions", &["versions-that-do-not-exist/DescribeLogDirs 5"],
-        &[["answer", "a reply", "closed"]], "Kafka has this version"),
-    listed("ApiVersions", &["list/all"], &[
         ["api_keys[34]", "{api_key=34 min_version=1 max_version=2}", "absent"],
         ["api_keys[49]", "{api_key=49 min_version=0 max_version=1}", "absent"],
         ["api_keys[64]", "{api_key=64 min_version=0 max_version=0}", "absent"],

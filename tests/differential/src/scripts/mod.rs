@@ -11,6 +11,7 @@ mod dynamic_configs;
 mod fetch;
 mod groups;
 pub mod help;
+mod newest;
 mod nodes;
 mod offsets;
 mod produce;
@@ -103,6 +104,7 @@ const CASES: &[&[Case]] = &[
     commits::CASES,
     transactions::CASES,
     renewals::CASES,
+    newest::CASES,
     shares::CASES,
     streams::CASES,
 ];

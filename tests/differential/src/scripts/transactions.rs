@@ -1,7 +1,9 @@
 //! Transactions: AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn, WriteTxnMarkers, and
 //! what administrators see of one that is open.
 
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use kafka_protocol::messages::describe_producers_request::TopicRequest as ProducersOf;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -28,6 +30,9 @@ const CONCURRENT: i16 = 51;
 pub const CASES: &[Case] = &[
     Case::new(ApiKey::AddPartitionsToTxn, "partitions", partitions)
         .until(3)
+        .alone(),
+    Case::new(ApiKey::AddPartitionsToTxn, "several", several)
+        .since(4)
         .alone(),
     Case::new(ApiKey::EndTxn, "ends", ends).until(4).alone(),
     Case::new(ApiKey::AddOffsetsToTxn, "offsets", offsets).alone(),
@@ -113,6 +118,40 @@ fn partitions(run: &mut Run, version: i16) -> Outcome {
     let empty = other.with_v3_and_below_transactional_id(TransactionalId("".into()));
     run.ask("no id", &empty, version)?;
     Ok(())
+}
+
+fn several(run: &mut Run, version: i16) -> Outcome {
+    let topic = run.topic(2)?;
+    let (one, other) = (begin(run, "one")?, begin(run, "other")?);
+    let add = |producer: &Producer, partitions: &[i32]| {
+        AddPartitionsToTxnTransaction::default()
+            .with_transactional_id(producer.name.clone())
+            .with_producer_id(producer.id.into())
+            .with_producer_epoch(producer.epoch)
+            .with_topics(producer.add(&topic, partitions).v3_and_below_topics)
+    };
+    let verify = |producer, partitions: &[i32]| add(producer, partitions).with_verify_only(true);
+    for (label, transactions) in [
+        ("not begun", vec![verify(&one, &[0])]),
+        ("added", vec![add(&one, &[0])]),
+        ("verified", vec![verify(&one, &[0, 1])]),
+        (
+            "one is refused",
+            vec![add(&other, &[0, 7]), verify(&one, &[0])],
+        ),
+        (
+            "another epoch",
+            vec![verify(&one, &[0]).with_producer_epoch(9)],
+        ),
+        (
+            "another producer",
+            vec![verify(&one, &[0]).with_producer_id(7.into())],
+        ),
+    ] {
+        let request = AddPartitionsToTxnRequest::default().with_transactions(transactions);
+        run.ask(label, &request, version)?;
+    }
+    run.quietly(&one.end(false), 3).map(drop)
 }
 
 fn ends(run: &mut Run, version: i16) -> Outcome {

@@ -1,0 +1,287 @@
+//! OffsetFetch 1-10.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::Metadata;
+use crate::groups::ask::Fetched;
+use crate::groups::{Answer, Ask, GroupError};
+use crate::shard::machine::Shard;
+use crate::shard::message::RequestContext;
+use crate::wire::messages::offset_fetch_response::*;
+use crate::wire::messages::*;
+use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
+
+use super::offsets::has_topic_ids;
+use super::{Shape, code, code_of, owned, text};
+
+/// From this version on OffsetFetch has several groups (KIP-709).
+const GROUPS_SINCE: i16 = 8;
+/// Before this version a group's error is repeated for each partition.
+const GROUP_ERROR_SINCE: i16 = 2;
+
+/// One group of an OffsetFetch.
+#[derive(Debug, Default)]
+pub(super) struct FetchOf {
+    group: StrBytes,
+    /// A member of a consumer group, with its epoch.
+    member: Option<(StrBytes, i32)>,
+    /// Partitions with an offset that a transaction may still change are refused (KIP-447).
+    only_stable: bool,
+    /// None: all partitions with committed offsets.
+    topics: Option<Vec<(TopicName, Vec<i32>)>>,
+    /// From version 10 on: the id by which the request named each of `topics`.
+    requested_ids: Vec<TopicName>,
+    /// From version 10 on: the requested ids that no topic has, with their partitions.
+    unknown_ids: Vec<(TopicName, Vec<i32>)>,
+}
+
+impl Shard {
+    pub(in crate::shard::api) fn offset_fetch(
+        &mut self,
+        context: RequestContext,
+        request: OffsetFetchRequest,
+    ) {
+        let mut groups: Vec<FetchOf> = if context.to.version >= GROUPS_SINCE {
+            let groups = request.groups.into_iter();
+            let of = |own: offset_fetch_request::OffsetFetchRequestGroup| FetchOf {
+                group: own.group_id.0,
+                member: own.member_id.map(|id| (id, own.member_epoch)),
+                only_stable: request.require_stable,
+                topics: own.topics.map(|topics| {
+                    let topics = topics.into_iter();
+                    topics
+                        .map(|topic| (topic.name, topic.partition_indexes))
+                        .collect()
+                }),
+                ..FetchOf::default()
+            };
+            groups.map(of).collect()
+        } else {
+            vec![FetchOf {
+                group: request.group_id.0,
+                member: None,
+                only_stable: request.require_stable,
+                topics: request.topics.map(|topics| {
+                    let topics = topics.into_iter();
+                    topics
+                        .map(|topic| (topic.name, topic.partition_indexes))
+                        .collect()
+                }),
+                ..FetchOf::default()
+            }]
+        };
+        // All offsets of a group are given once: repeated, those of a large one would fill the
+        // memory.
+        let mut whole = BTreeSet::new();
+        groups.retain(|of| of.topics.is_some() || whole.insert(of.group.clone()));
+        if has_topic_ids(context) {
+            (groups.iter_mut()).for_each(|of| self.resolve_topic_ids(context, of));
+        }
+        let asks = groups.iter().map(fetch_ask).collect();
+        self.ask_coordinators(context, Shape::Fetch(groups), asks);
+    }
+
+    /// Replaces the topic ids of a request with names, and sets aside those that no topic has.
+    fn resolve_topic_ids(&self, context: RequestContext, of: &mut FetchOf) {
+        let Some(topics) = &mut of.topics else {
+            return;
+        };
+        for (id, partitions) in std::mem::take(topics) {
+            match self.offsets_topic(context, &id) {
+                Ok(topic) => {
+                    topics.push((TopicName(text(&topic.name)), partitions));
+                    of.requested_ids.push(id);
+                }
+                Err(_) => of.unknown_ids.push((id, partitions)),
+            }
+        }
+    }
+}
+
+fn fetch_ask(of: &FetchOf) -> Ask {
+    let places = of.topics.as_ref().map(|topics| {
+        let of_topic = |(name, partitions): &(TopicName, Vec<i32>)| {
+            let name: Arc<str> = owned(&name.0);
+            let indexes = partitions.iter();
+            indexes
+                .map(|index| (name.clone(), *index))
+                .collect::<Vec<_>>()
+        };
+        topics.iter().flat_map(of_topic).collect()
+    });
+    Ask::Fetch {
+        group: owned(&of.group),
+        member: (of.member.as_ref()).map(|(id, epoch)| (owned(id), *epoch)),
+        places,
+    }
+}
+
+/// `ids_from`: where to look up topic ids, if the response has them instead of names.
+pub(super) fn fetch_reply(
+    to: ReplyTo,
+    ids_from: Option<&Metadata>,
+    groups: Vec<FetchOf>,
+    answers: impl Iterator<Item = Answer>,
+) -> Result<Bytes, WireError> {
+    let results = answers.map(|answer| match answer {
+        Answer::Fetched(result) => result,
+        _ => Err(GroupError::NotAvailable),
+    });
+    let mut response = OffsetFetchResponse::default();
+    for (of, result) in groups.into_iter().zip(results) {
+        if to.version >= GROUPS_SINCE {
+            let mut group = fetched_group(&of, result);
+            if let Some(known) = ids_from {
+                replace_names_with_ids(&mut group, of, known);
+            }
+            response.groups.push(group);
+            continue;
+        }
+        let error = result.as_ref().err().copied();
+        let (requested, only_stable) = (of.topics.clone(), of.only_stable);
+        if to.version >= GROUP_ERROR_SINCE {
+            response.error_code = error.map_or(ErrorCode::None.code(), code);
+        } else if let Some(error) = error {
+            response.topics = refused_topics(of, code(error));
+        }
+        for (name, found) in by_topic(requested.as_deref(), result.ok()) {
+            let partitions = found.into_iter().map(|found| {
+                let (found, code) = stable(found, only_stable);
+                OffsetFetchResponsePartition::default()
+                    .with_partition_index(found.place.1)
+                    .with_error_code(code)
+                    .with_committed_offset(found.offset)
+                    .with_committed_leader_epoch(found.leader_epoch)
+                    .with_metadata(Some(metadata(&found)))
+            });
+            let topic = OffsetFetchResponseTopic::default()
+                .with_name(name)
+                .with_partitions(partitions.collect());
+            response.topics.push(topic);
+        }
+    }
+    reply::encode(to, &response)
+}
+
+fn fetched_group(
+    of: &FetchOf,
+    result: Result<Vec<Fetched>, GroupError>,
+) -> OffsetFetchResponseGroup {
+    let error = code_of(&result);
+    let topics = by_topic(of.topics.as_deref(), result.ok())
+        .into_iter()
+        .map(|(name, found)| {
+            let partitions = found.into_iter().map(|found| {
+                let (found, code) = stable(found, of.only_stable);
+                OffsetFetchResponsePartitions::default()
+                    .with_partition_index(found.place.1)
+                    .with_error_code(code)
+                    .with_committed_offset(found.offset)
+                    .with_committed_leader_epoch(found.leader_epoch)
+                    .with_metadata(Some(metadata(&found)))
+            });
+            OffsetFetchResponseTopics::default()
+                .with_name(name)
+                .with_partitions(partitions.collect())
+        });
+    OffsetFetchResponseGroup::default()
+        .with_group_id(of.group.clone().into())
+        .with_topics(topics.collect())
+        .with_error_code(error)
+}
+
+/// A requested topic gets the id from the request, because its name may belong to a new topic by
+/// now. Of the others, those that were deleted are left out. Unknown ids come last, as in Kafka.
+fn replace_names_with_ids(group: &mut OffsetFetchResponseGroup, of: FetchOf, known: &Metadata) {
+    if group.error_code != ErrorCode::None.code() {
+        return;
+    }
+    let names = of.topics.into_iter().flatten().map(|(name, _)| name);
+    let requested: BTreeMap<_, _> = names.zip(of.requested_ids).collect();
+    group.topics.retain_mut(|topic| {
+        let current = || {
+            let id = known.topic(&topic.name)?.id;
+            Some(TopicName(later::id_as_name(id).into()))
+        };
+        let id = requested.get(&topic.name).cloned().or_else(current);
+        id.map(|id| topic.name = id).is_some()
+    });
+    for (id, partitions) in of.unknown_ids {
+        let partitions = partitions.into_iter().map(|index| {
+            OffsetFetchResponsePartitions::default()
+                .with_partition_index(index)
+                .with_committed_offset(-1)
+                .with_committed_leader_epoch(-1)
+                .with_metadata(Some(StrBytes::default()))
+                .with_error_code(ErrorCode::UnknownTopicId.code())
+        });
+        let topic = OffsetFetchResponseTopics::default().with_name(id);
+        (group.topics).push(topic.with_partitions(partitions.collect()));
+    }
+}
+
+/// The offset and its code. A consumer that wants only what is decided asks again for the others.
+fn stable(found: Fetched, only_stable: bool) -> (Fetched, i16) {
+    if !(found.is_held && only_stable) {
+        return (found, ErrorCode::None.code());
+    }
+    let unknown = Fetched {
+        offset: -1,
+        leader_epoch: -1,
+        metadata: None,
+        ..found
+    };
+    (unknown, ErrorCode::UnstableOffsetCommit.code())
+}
+
+fn refused_topics(of: FetchOf, code: i16) -> Vec<OffsetFetchResponseTopic> {
+    let topics = of.topics.unwrap_or_default().into_iter();
+    let topic = |(name, partitions): (TopicName, Vec<i32>)| {
+        let partitions = partitions.into_iter().map(|index| {
+            OffsetFetchResponsePartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(-1)
+                .with_committed_leader_epoch(-1)
+                .with_metadata(Some(StrBytes::default()))
+                .with_error_code(code)
+        });
+        OffsetFetchResponseTopic::default()
+            .with_name(name)
+            .with_partitions(partitions.collect())
+    };
+    topics.map(topic).collect()
+}
+
+/// Groups adjacent partitions by topic, in order. A topic that was requested without partitions is
+/// listed without any. Empty if the group had an error.
+fn by_topic(
+    requested: Option<&[(TopicName, Vec<i32>)]>,
+    found: Option<Vec<Fetched>>,
+) -> Vec<(TopicName, Vec<Fetched>)> {
+    let Some(found) = found else {
+        return Vec::new();
+    };
+    let mut topics: Vec<(TopicName, Vec<Fetched>)> = Vec::new();
+    let mut put = |name: TopicName, more: Vec<Fetched>| match topics.last_mut() {
+        Some((last, partitions)) if *last == name => partitions.extend(more),
+        Some(_) | None => topics.push((name, more)),
+    };
+    let mut found = found.into_iter();
+    for (name, partitions) in requested.unwrap_or_default() {
+        put(
+            name.clone(),
+            found.by_ref().take(partitions.len()).collect(),
+        );
+    }
+    for found in found {
+        put(TopicName(text(&found.place.0)), vec![found]);
+    }
+    topics
+}
+
+fn metadata(found: &Fetched) -> StrBytes {
+    found.metadata.as_ref().map_or_else(StrBytes::default, text)
+}

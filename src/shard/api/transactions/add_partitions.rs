@@ -1,0 +1,147 @@
+//! AddPartitionsToTxn 0-5. From version 4 on a request has several transactions, and may only
+//! verify that partitions belong to them (KIP-890). Kafka's brokers and proxies send those versions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{FENCED_SINCE, Shape, code_of, owned};
+use crate::cluster::Uuid;
+use crate::shard::machine::Shard;
+use crate::shard::message::RequestContext;
+use crate::txn::{Answer, Ask, Producer};
+use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
+use crate::wire::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use crate::wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
+use crate::wire::{ErrorCode, ReplyTo, WireError, reply};
+
+const SEVERAL_SINCE: i16 = 4;
+
+/// One transaction of a request.
+#[derive(Debug)]
+pub(in crate::shard::api) struct Addition {
+    transaction: AddPartitionsToTxnTransaction,
+    /// The error of each partition if one of them does not exist. None is added then.
+    refused: Option<Vec<ErrorCode>>,
+}
+
+impl Addition {
+    /// One request to the coordinator for all partitions, or one for each that is to be verified.
+    fn asks(&self) -> Vec<Ask> {
+        let transaction = &self.transaction;
+        let id = owned(&transaction.transactional_id);
+        let producer = Producer {
+            id: transaction.producer_id.0,
+            epoch: transaction.producer_epoch,
+        };
+        let places = transaction.topics.iter().flat_map(|topic| {
+            let name: Arc<str> = topic.name.as_str().into();
+            (topic.partitions.iter()).map(move |index| (name.clone(), *index))
+        });
+        match (&self.refused, transaction.verify_only) {
+            (Some(_), _) => Vec::new(),
+            (None, true) => places
+                .map(|place| Ask::Verify {
+                    id: id.clone(),
+                    producer,
+                    place,
+                })
+                .collect(),
+            (None, false) => vec![Ask::Add {
+                id,
+                producer,
+                places: places.collect(),
+            }],
+        }
+    }
+
+    /// Takes the answers to `asks` from `answers`.
+    fn into_result(
+        self,
+        version: i16,
+        answers: &mut impl Iterator<Item = Answer>,
+    ) -> AddPartitionsToTxnResult {
+        let mut next = || code_of(answers.next(), version >= FENCED_SINCE);
+        let is_shared = self.refused.is_none() && !self.transaction.verify_only;
+        let shared = is_shared.then(&mut next);
+        let mut refused = self.refused.into_iter().flatten();
+        let mut code = || {
+            let known = shared.or_else(|| refused.next());
+            known.unwrap_or_else(|| match next() {
+                ErrorCode::InvalidTxnState => ErrorCode::TransactionAbortable,
+                code => code,
+            })
+        };
+        let topics = self.transaction.topics.into_iter().map(|topic| {
+            let results = topic.partitions.into_iter().map(|index| {
+                AddPartitionsToTxnPartitionResult::default()
+                    .with_partition_index(index)
+                    .with_partition_error_code(code().code())
+            });
+            AddPartitionsToTxnTopicResult::default()
+                .with_name(topic.name)
+                .with_results_by_partition(results.collect())
+        });
+        AddPartitionsToTxnResult::default()
+            .with_transactional_id(self.transaction.transactional_id)
+            .with_topic_results(topics.collect())
+    }
+}
+
+impl Shard {
+    pub(in crate::shard::api) fn add_partitions_to_txn(
+        &mut self,
+        context: RequestContext,
+        request: AddPartitionsToTxnRequest,
+    ) {
+        let mut transactions = request.transactions;
+        if context.to.version < SEVERAL_SINCE {
+            let only = AddPartitionsToTxnTransaction::default()
+                .with_transactional_id(request.v3_and_below_transactional_id)
+                .with_producer_id(request.v3_and_below_producer_id)
+                .with_producer_epoch(request.v3_and_below_producer_epoch)
+                .with_topics(request.v3_and_below_topics);
+            transactions = vec![only];
+        }
+        let additions = transactions.into_iter().map(|it| self.check_addition(it));
+        let additions: Vec<_> = additions.collect();
+        let asks = additions.iter().flat_map(Addition::asks).collect();
+        self.ask_about_transactions(context, Shape::Add(additions), asks);
+    }
+
+    fn check_addition(&self, transaction: AddPartitionsToTxnTransaction) -> Addition {
+        let code = |name: &TopicName, index: i32| {
+            let topic = self.find_topic(name, Uuid::nil());
+            match topic.and_then(|it| self.find_partition(it, index)) {
+                Ok(_) => ErrorCode::OperationNotAttempted,
+                Err(_) => ErrorCode::UnknownTopicOrPartition,
+            }
+        };
+        let topics = transaction.topics.iter();
+        let codes = topics.flat_map(|it| it.partitions.iter().map(|index| code(&it.name, *index)));
+        let codes: Vec<_> = codes.collect();
+        let refused = (codes.contains(&ErrorCode::UnknownTopicOrPartition)).then_some(codes);
+        Addition {
+            transaction,
+            refused,
+        }
+    }
+}
+
+pub(super) fn response(
+    to: ReplyTo,
+    additions: Vec<Addition>,
+    mut answers: impl Iterator<Item = Answer>,
+) -> Result<Bytes, WireError> {
+    let additions = additions.into_iter();
+    let results = additions.map(|it| it.into_result(to.version, &mut answers));
+    let mut response = AddPartitionsToTxnResponse::default();
+    if to.version >= SEVERAL_SINCE {
+        response.results_by_transaction = results.collect();
+    } else {
+        response.results_by_topic_v3_and_below = results.flat_map(|it| it.topic_results).collect();
+    }
+    reply::encode(to, &response)
+}
