@@ -155,15 +155,7 @@ impl ShareGroups {
         let Some(group) = self.groups.get_mut(&id) else {
             return out.answers.push((caller, answer));
         };
-        let mut records = Vec::new();
-        if group.is_kept && !was_kept {
-            // A new group exists after a restart, whether it has read anything or not.
-            let kept = Kept {
-                since: now.wall,
-                ..Kept::default()
-            };
-            records.push(Record::of(&id, ITSELF, Some((&kept, now.wall))));
-        }
+        let mut records = Vec::from_iter(group.creation_record(&id, was_kept, now));
         let initialized = group.initialize(&member, topics, now);
         records.extend(group.records(&id, initialized, now));
         // A topic may have more partitions than a batch can hold. The log keeps the order of the
@@ -235,6 +227,7 @@ impl ShareGroups {
         };
         let group = self.groups.entry(id.clone()).or_default();
         group.partition = partition;
+        let was_kept = group.is_kept;
         let changed = match ask {
             Ask::Read {
                 place,
@@ -254,7 +247,8 @@ impl ShareGroups {
         };
         match changed {
             Ok((places, answer)) => {
-                let records = group.records(&id, places, now);
+                let mut records = Vec::from_iter(group.creation_record(&id, was_kept, now));
+                records.extend(group.records(&id, places, now));
                 self.write(partition, records, (caller, answer), out);
             }
             Err(error) => out.answers.push((caller, refusal.failed(error))),
@@ -359,6 +353,16 @@ impl Group {
         self.members.is_empty() && self.places.is_empty() && !self.is_kept
     }
 
+    /// The record by which a new group exists after a restart, whether it has offsets or not. None
+    /// if the group is not new.
+    fn creation_record(&self, id: &GroupId, was_kept: bool, now: Now) -> Option<Record> {
+        let kept = Kept {
+            since: now.wall,
+            ..Kept::default()
+        };
+        (self.is_kept && !was_kept).then(|| Record::of(id, ITSELF, Some((&kept, now.wall))))
+    }
+
     fn state(&self) -> GroupState {
         match self.members.is_empty() {
             true => GroupState::Empty,
@@ -453,6 +457,7 @@ impl Group {
         if !self.members.is_empty() {
             return Err(ShareError::NotEmpty);
         }
+        self.is_kept |= !offsets.is_empty();
         for (place, start) in offsets {
             let kept = self.places.entry(*place).or_insert_with(|| Kept {
                 number: -1,

@@ -305,6 +305,24 @@ fn an_added_partition_starts_at_offset_0_if_its_leader_asks_before_any_heartbeat
 }
 
 #[test]
+fn a_group_that_a_reset_created_outlives_its_topic() {
+    let mut seat = Seat::new();
+    seat.ask(Ask::Reset {
+        group: "g".into(),
+        offsets: vec![((TOPIC, 1), 3)],
+    });
+
+    seat.groups.topic_deleted(TOPIC, &mut Effects::default());
+
+    assert_eq!(seat.log.len(), 2, "the group and its offset are stored");
+    let delete = Ask::Delete {
+        group: "g".into(),
+        topics: None,
+    };
+    assert_eq!(seat.ask(delete), Answer::Done(Ok(())));
+}
+
+#[test]
 fn a_topic_is_new_to_a_group_again_after_its_offsets_were_deleted() {
     let mut seat = Seat::new();
     seat.beat("a", 0).expect("it joins");
