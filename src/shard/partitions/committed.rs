@@ -26,12 +26,16 @@ pub type Committed = BTreeMap<StreamId, Index>;
 impl Owner {
     /// Before the journal is closed. If it takes nothing more, the next start lacks nothing.
     pub fn keep_committed(&mut self, streams: impl Iterator<Item = StreamId>) {
+        let mut knows_all = true;
         let facts = streams.filter_map(|stream| {
+            // A node that stops before it has opened its partitions has their log ends in place of
+            // high watermarks. What earlier stops have saved stays.
+            let is_open = self.partitions.set_of(stream).is_some();
             let facts = self.partitions.facts(&self.journal, stream)?;
-            Some((stream, facts))
+            knows_all &= is_open && facts.high_watermark == facts.end;
+            is_open.then_some((stream, facts))
         });
         let facts: Vec<(StreamId, PartitionFacts)> = facts.collect();
-        let knows_all = facts.iter().all(|(_, it)| it.high_watermark == it.end);
         let rows = facts
             .iter()
             .map(|(stream, it)| (*stream, it.high_watermark.into()));

@@ -55,6 +55,20 @@ fn after_a_crash_a_fetch_gets_a_retriable_error_until_the_high_watermark_is_know
 }
 
 #[test]
+fn a_node_that_stops_while_it_starts_saves_no_high_watermark() {
+    let fetched = fetch_after_a_restart_below_the_minimum(|cluster, node| {
+        (0..2).for_each(|node| cluster.kill(node));
+        cluster.boot(node);
+        // Without a majority it cannot register, and so does not open its partitions.
+        cluster.pass(Span::millis(500));
+        cluster.stop(node);
+        cluster.until("it has ended", |it| !it.is_up(node));
+    });
+
+    assert_eq!(fetched, (ErrorCode::OffsetNotAvailable.code(), -1, 0));
+}
+
+#[test]
 fn a_repeated_deletion_of_records_is_not_confirmed_by_the_leader_alone() {
     let (mut cluster, leader) = with_topic(802);
     cluster.produce("one");
