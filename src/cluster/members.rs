@@ -226,7 +226,10 @@ impl Metadata {
         self.disqualify(&mut changed, leader);
         // The two have compared their logs.
         changed.candidates.restarted.retain(|node| *node != by);
-        if !changed.elect(self.next_epoch(), |node| self.is_there(node)) {
+        if self.is_there(by) {
+            // Any other replica may have truncated to the leader's log, and be distrusted next.
+            changed.install(by, self.next_epoch());
+        } else if !changed.elect(self.next_epoch(), |node| self.is_there(node)) {
             // An incomplete leader is better than none.
             return Err(Refusal::NotAReplica { node: by });
         }

@@ -434,7 +434,7 @@ fn a_leader_that_has_lost_records_is_replaced_on_the_word_of_a_replica_in_sync()
 
     world.apply(distrust(set.epoch, other));
     let after = world.metadata.set(set.id).expect("it is known");
-    assert_eq!(after.leader, Some(set.nodes[1]));
+    assert_eq!(after.leader, Some(other));
     assert!(after.epoch > set.epoch && !after.may_lead(leader));
 }
 
