@@ -1,6 +1,7 @@
 //! Two nodes get their votes together, while all of them fail in every way.
 
 use super::*;
+use crate::base::scale::scale_down;
 
 impl World {
     /// The leader takes the next step towards three voters, if there is one.
@@ -44,6 +45,8 @@ impl World {
 
 /// Returns whether a node died while both were joining.
 fn grow_through_failures(seed: u64) -> bool {
+    // With small limits the leader keeps few entries, so a node that is away needs a snapshot.
+    scale_down(Some(seed.is_multiple_of(2)));
     let mut world = World::founded(seed);
     for id in &NODES[1..] {
         world.until(|world| world.quorum(NODES[0]).propose_voters(Change::Learner(*id)));
@@ -51,10 +54,12 @@ fn grow_through_failures(seed: u64) -> bool {
     world.until(World::all_have_some);
     let mut is_hit = false;
     for number in 0..400_u32 {
-        if let Some(leader) = world.leader() {
-            world.quorum(leader).propose(number.to_le_bytes().to_vec());
-        }
         world.grow();
+        if let Some(leader) = world.leader().filter(|_| number % 16 < 8) {
+            for _ in 0..3 {
+                world.quorum(leader).propose(number.to_le_bytes().to_vec());
+            }
+        }
         world.fail_somehow();
         let up = world.nodes.values().filter_map(|node| node.quorum.as_ref());
         let joining = up
@@ -71,10 +76,18 @@ fn grow_through_failures(seed: u64) -> bool {
             world.start(id);
         }
     }
+    // A snapshot may have been sent to a node that was down. A real link reports that.
+    for (from, to) in NODES
+        .into_iter()
+        .flat_map(|from| NODES.map(|to| (from, to)))
+    {
+        world.quorum(from).link_was_lost(to);
+    }
     world.until(|world| {
         world.grow();
         world.all_vote()
     });
+    scale_down(None);
     is_hit
 }
 

@@ -10,6 +10,7 @@
 mod bytes;
 mod codec;
 mod kept;
+mod longest;
 mod past;
 mod voters;
 
@@ -23,6 +24,7 @@ use self::codec::{decode, encode};
 use self::kept::Kept;
 pub use self::kept::Standing;
 pub(super) use self::kept::split_record;
+use self::longest::LongestLog;
 use self::past::Past;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
@@ -107,6 +109,7 @@ pub struct Quorum {
     /// Another node asked whether it may try to lead, while this one still knew a leader.
     unheeded: Option<Message>,
     past: Past,
+    longest: LongestLog,
 }
 
 impl Quorum {
@@ -178,12 +181,13 @@ impl Quorum {
             hasty_attempts: 0,
             unheeded: None,
             past,
+            longest: LongestLog::default(),
         }
     }
 
     /// Time passes; see `ELECTION_TICKS`.
     pub fn tick(&mut self) {
-        if !self.leads() && !self.may_stand() {
+        if self.awaits_longer_log() || !self.leads() && !self.may_stand() {
             return;
         }
         let raft = &mut self.node.raft;
@@ -244,8 +248,11 @@ impl Quorum {
         let log = &self.node.raft.raft_log;
         // One at a time: the crate would turn the second into an empty entry.
         let is_under_way = self.node.raft.pending_conf_index > log.applied;
+        // There are no snapshots while two nodes join, so they must not lack any earlier entry.
+        let lacks = |node: &NodeId| self.reached(*node) != Some(self.last());
+        let is_early = matches!(change, Change::Pair(both) if both.iter().any(lacks));
         let raft = self.voters().change(change);
-        let Some(raft) = raft.filter(|_| self.leads() && !is_under_way) else {
+        let Some(raft) = raft.filter(|_| self.leads() && !is_under_way && !is_early) else {
             return false;
         };
         let proposed = self.node.propose_conf_change(change.context(), raft);
@@ -335,7 +342,10 @@ impl Quorum {
         message.from = number(from);
         message.to = number(self.own);
         let is_handed_over = message.get_msg_type() == MessageType::MsgTimeoutNow;
-        if self.was_forgotten(&message) || is_handed_over && !self.may_stand() {
+        if self.is_outranked(&message)
+            || self.was_forgotten(&message)
+            || is_handed_over && !self.may_stand()
+        {
             return Ok(());
         }
         let is_question = message.get_msg_type() == MessageType::MsgRequestPreVote;
@@ -454,8 +464,11 @@ impl Quorum {
         step.committed = self.take_decided();
         self.note_applied();
         self.unkept.push_back((step.number, encoded(&later)));
-        let spare = self.applied.saturating_sub(scaled(ENTRIES_KEPT, 4));
-        self.node.mut_store().forget(spare);
+        // Two nodes that join cannot catch up by a snapshot, and nothing is decided without them.
+        if self.voters().joining.is_none() {
+            let spare = self.applied.saturating_sub(scaled(ENTRIES_KEPT, 4));
+            self.node.mut_store().forget(spare);
+        }
         Some(step)
     }
 

@@ -61,7 +61,7 @@ impl Past {
 }
 
 impl Quorum {
-    /// There is a new link to this node: it is to know in which term this one is.
+    /// There is a new link to this node: it is to know this one's term, and where its log ends.
     pub fn tell_term(&mut self, to: NodeId) {
         if self.term() > 0 {
             // The other node learns the term from it if its own is lower, and does nothing else.
@@ -80,6 +80,9 @@ impl Quorum {
         message.term = term;
         message.reject = kind != MessageType::MsgHeartbeatResponse;
         message.to = number(to);
+        if kind == MessageType::MsgHeartbeatResponse {
+            self.announce_log(&mut message);
+        }
         let message = encode(&message).map(|message| (to, message));
         self.past.unsent.extend(message);
     }

@@ -148,6 +148,26 @@ fn a_rollback_by_a_moment_loses_the_comparison_of_logs() {
     check(&mut cluster, 0, &["old", "new"]);
 }
 
+/// Node 0 and the rolled-back node 2 are a majority that has never heard of the topic.
+#[test]
+fn the_longest_metadata_log_wins_when_all_nodes_return_together() {
+    for seed in 0..6 {
+        let mut cluster = Cluster::formed(seed);
+        let former = snapshot(&mut cluster, 2, &[0]);
+        kill_and_wait(&mut cluster, 0);
+        let mut request = creation(TOPIC, 1, &[]);
+        request.topics[0].replication_factor = 2;
+        assert_eq!(cluster.ask(1, &request, 7).topics[0].error_code, 0);
+        (1..3).for_each(|node| cluster.kill(node));
+        restore(&mut cluster, 2, former);
+
+        (0..3).for_each(|node| cluster.boot(node));
+        cluster.until_whole();
+
+        assert!(set_of(&mut cluster, 0).is_some(), "seed {seed}");
+    }
+}
+
 #[test]
 fn every_whole_replica_can_lead_after_all_nodes_lost_power() {
     let rings: [&[u16]; 3] = [&[2, 3, 4], &[3, 4, 0], &[4, 1, 3]];
