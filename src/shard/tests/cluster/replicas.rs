@@ -108,7 +108,13 @@ impl Cluster {
     /// whole, and no client writes any more.
     #[track_caller]
     pub fn check_replicas(&mut self) {
-        let all = subjects(self.metadata(0).expect("it is up"));
+        self.check_replicas_of(|_| true);
+    }
+
+    /// As `check_replicas`, for the partitions whose names pass the filter.
+    pub fn check_replicas_of(&mut self, is_checked: impl Fn(&str) -> bool) {
+        let mut all = subjects(self.metadata(0).expect("it is up"));
+        all.retain(|subject| is_checked(&subject.name));
         self.until("every replica has committed all that it has", |cluster| {
             let is_settled = |it: &Subject| {
                 let mut nodes = it.nodes.iter();

@@ -19,7 +19,7 @@ use crate::wire::messages::*;
 /// The topic that groups read. It keeps its partitions and all of its records.
 pub const FIRST_TOPIC: &str = "t";
 /// The one topic that is deleted and created again.
-const TEMPORARY_TOPIC: &str = "temporary";
+pub const TEMPORARY_TOPIC: &str = "temporary";
 /// No topics or partitions are added beyond this, to keep a run short.
 const PARTITIONS_MAX: usize = 12;
 /// A request is given up after this many failures.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::clients::Answer;
-use super::admin::FIRST_TOPIC;
+use super::admin::{FIRST_TOPIC, TEMPORARY_TOPIC};
 use super::consumer::Consumer;
 use super::ledger::{PartitionId, RecordId, Transaction, key_of};
 use super::run::Run;
@@ -56,6 +56,7 @@ impl Run {
         check_nothing_is_lost(&mut self.sim, &read);
         self.until("the cluster does not heal", |run| run.sim.is_healthy())?;
         self.check_replicas();
+        self.unclean.iter().for_each(|it| it.check(&mut self.sim));
         Some(())
     }
 
@@ -75,7 +76,12 @@ impl Run {
         // A bit in the header of a write group is noticed only at the next start.
         let is_unscrubbed = matches!(sim.scenario.disk_loss, DiskLoss::AnyBits { .. });
         if sim.cluster.nodes > 1 && !is_unscrubbed {
-            sim.cluster.check_replicas();
+            // A replica forgets a producer of which it truncates all five remembered batches, until
+            // that producer writes again. None does in a topic whose deletion was requested.
+            let live = sim.ledger.live().into_iter().map(|id| sim.ledger.name(id));
+            let live: BTreeSet<String> = live.collect();
+            let is_written = |name: &str| !name.starts_with(TEMPORARY_TOPIC) || live.contains(name);
+            sim.cluster.check_replicas_of(is_written);
         }
     }
 
@@ -94,6 +100,9 @@ impl Run {
         }
         for (number, transactor) in self.transactors.iter().enumerate() {
             all.insert(format!("transactor {number}"), transactor.committed);
+        }
+        if let Some(unclean) = &self.unclean {
+            all.insert("unclean partition".to_owned(), unclean.acknowledged);
         }
         if let Some(groups) = &self.groups {
             let counts = [

@@ -7,8 +7,9 @@
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
-//! were told. The clients are in `producer`, `transactions`, `consumer`, `groups` and `admin`.
-//! `faults` and `outage` break things. `run` puts them together, and `checks` ends each run.
+//! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`, `admin` and
+//! `unclean`. `faults` and `outage` break things. `run` puts them together, and `checks` ends each
+//! run.
 
 mod admin;
 mod checks;
@@ -23,7 +24,9 @@ mod run;
 mod scenario;
 mod sender;
 mod sim;
+mod transactional_offsets;
 mod transactions;
+mod unclean;
 
 use super::chance::number_from;
 use crate::base::plant::plant;
@@ -36,7 +39,7 @@ const KEPT_SEEDS: &[u64] = &[
     30, 31, 32, 33,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
-const SEEDS_FOR_ALL_EVENTS: u64 = 200;
+const SEEDS_FOR_ALL_EVENTS: u64 = 500;
 
 /// Every kind of fault and event that the runs are meant to reach.
 const EVENTS: &[&str] = &[
@@ -50,15 +53,19 @@ const EVENTS: &[&str] = &[
     "admin: topic created again",
     "admin: topic deleted",
     "admin: topic minimum changed",
+    "admin: unclean election",
     "check: acknowledged record is flushed",
+    "check: offset of a transaction",
     "check: status against writes",
     "cluster: 1 node",
     "cluster: 7 nodes",
     "cluster: 8 shards",
     "cluster: grown from one node",
+    "cluster: joined with fewer shards",
     "cluster: small limits",
     "cluster: unequal shards",
     "event: record compacted away",
+    "event: records lost by an unclean election",
     "event: records truncated",
     "event: snapshot on a running node",
     "fault: bit flipped anywhere",

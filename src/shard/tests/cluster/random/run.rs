@@ -15,10 +15,13 @@ use super::producer::Producer;
 use super::scenario::{DiskLoss, Scenario};
 use super::sim::Sim;
 use super::transactions::Transactor;
+use super::unclean::UncleanPartition;
 use crate::base::Span;
 use crate::base::random::Random;
 use crate::base::scale::scale_down;
 use crate::runtime::sim::{Tally, logged};
+use crate::shard::tests::text;
+use crate::wire::messages::FindCoordinatorRequest;
 
 /// The group whose offsets are committed without members.
 pub const GROUP: &str = "committers";
@@ -50,6 +53,7 @@ pub struct Run {
     pub transactors: Vec<Transactor>,
     pub consumers: Vec<Consumer>,
     pub groups: Option<Groups>,
+    pub unclean: Option<UncleanPartition>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
@@ -117,6 +121,7 @@ impl Run {
                 .collect(),
             consumers: Vec::new(),
             groups: None,
+            unclean: None,
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
             is_writing: true,
@@ -164,6 +169,10 @@ impl Run {
                 "cluster: unequal shards",
             ),
             (scenario.is_grown, "cluster: grown from one node"),
+            (
+                scenario.is_grown && shards.iter().any(|it| *it < shards[0]),
+                "cluster: joined with fewer shards",
+            ),
             (scenario.has_small_limits, "cluster: small limits"),
         ] {
             self.sim.tally.add(kind, u64::from(is_so));
@@ -177,6 +186,13 @@ impl Run {
             sim.cluster.boot_as(0, false);
             sim.cluster.pass(Span::millis(100));
             sim.cluster.create_topic(0, "older-than-the-cluster", 2);
+            if sim.random.one_in(2) {
+                // The coordinators are then on all shards of this node, too.
+                for kind in [0, 1] {
+                    let request = FindCoordinatorRequest::default().with_key(text("any"));
+                    sim.cluster.ask(0, &request.with_key_type(kind), 3);
+                }
+            }
             sim.cluster.kill(0);
         }
         (0..sim.cluster.nodes).for_each(|node| sim.boot(node));
@@ -191,6 +207,7 @@ impl Run {
             assert_eq!(response.topics[0].error_code, 0, "{response:?}");
         }
         let sim = &mut self.sim;
+        self.unclean = (sim.scenario.has_unclean_elections).then(|| UncleanPartition::create(sim));
         sim.follow_metadata();
         let topic = sim.metadata.topic(FIRST_TOPIC)?.id;
         let mut random = || Random::with_seed(sim.random.next_u64());
@@ -288,6 +305,7 @@ impl Run {
             return;
         };
         self.admin.step(sim, self.is_administered);
+        (self.unclean.iter_mut()).for_each(|it| it.step(sim, is_writing));
         self.transactors
             .iter_mut()
             .for_each(|it| it.step(sim, is_writing));

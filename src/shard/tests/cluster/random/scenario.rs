@@ -46,6 +46,8 @@ pub struct Scenario {
     pub fault_kinds: u64,
     /// How long faults go on.
     pub duration: Span,
+    /// One more partition gets an unclean leader whenever it has none.
+    pub has_unclean_elections: bool,
 }
 
 /// One of the values, each as likely as the others.
@@ -61,9 +63,9 @@ impl Scenario {
         let shards = (0..nodes).map(|_| most - u16::from(is_unequal) * below(random, most));
         let mut shards: Vec<u16> = shards.collect();
         let is_grown = nodes >= 3 && random.one_in(15);
-        if is_grown {
-            // The others need every shard on which the first node has partitions.
-            shards.sort_unstable();
+        if is_grown && most < 8 && random.one_in(2) {
+            // The partitions on the first node's last shard cannot be replicated.
+            shards[0] = most + 1;
         }
         let node = random.below(nodes) as usize;
         let losses = [
@@ -89,6 +91,7 @@ impl Scenario {
             fault_steps: pick(random, &[30, 60, 120]),
             fault_kinds: random.next_u64() | random.next_u64(),
             duration: Span::millis(3_000 + random.below(5_000)),
+            has_unclean_elections: nodes >= 3 && disk_loss == DiskLoss::None && random.one_in(2),
         }
     }
 

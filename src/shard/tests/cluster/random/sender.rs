@@ -21,7 +21,7 @@ pub struct Identity<'a> {
     pub id: i64,
     pub epoch: i16,
     pub transactional_id: Option<&'a str>,
-    /// Of Produce. Version 13 names the topic by its id.
+    /// Of the request. Produce 13 names the topic by its id.
     pub version: i16,
 }
 

@@ -7,6 +7,7 @@ use super::super::Cluster;
 use super::super::clients::{Answer, Line, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::Scenario;
+use super::unclean::UNCLEAN_TOPIC;
 use crate::base::random::Random;
 use crate::base::{ShardId, Ticks};
 use crate::cluster::{Metadata, PartitionPlace, ReplicaSet};
@@ -80,7 +81,8 @@ impl Sim {
         if self.metadata.version() == before {
             return;
         }
-        for topic in self.metadata.topics().filter(|it| !it.is_internal()) {
+        let topics = self.metadata.topics();
+        for topic in topics.filter(|it| !it.is_internal() && *it.name != *UNCLEAN_TOPIC) {
             let id = |index| PartitionId {
                 topic: topic.id,
                 index,

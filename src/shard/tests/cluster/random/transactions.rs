@@ -1,11 +1,12 @@
-//! A transactional producer of either protocol. It writes to several partitions at once, and
-//! sometimes aborts while batches are in flight.
+//! A transactional producer of either protocol. It writes to several partitions at once,
+//! commits offsets, and sometimes aborts while batches are in flight.
 
 use super::super::clients::{Answer, Line};
 use super::ledger::{PartitionId, Transaction};
 use super::scenario::pick;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
+use super::transactional_offsets::TransactionalOffsets;
 use crate::base::{Span, Ticks};
 use crate::shard::tests::{name, text};
 use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -26,9 +27,12 @@ enum State {
     Send {
         aborts_at: Option<Ticks>,
     },
+    AddOffsets,
+    CommitOffsets,
     End {
         commits: bool,
     },
+    CheckOffsets,
 }
 
 pub struct Transactor {
@@ -44,6 +48,9 @@ pub struct Transactor {
     transaction: usize,
     began: Ticks,
     partitions: Vec<PartitionId>,
+    offsets: TransactionalOffsets,
+    /// The open transaction has committed an offset.
+    has_offsets: bool,
     pub committed: usize,
 }
 
@@ -60,6 +67,8 @@ impl Transactor {
             transaction: 0,
             began: Ticks(0),
             partitions: Vec::new(),
+            offsets: TransactionalOffsets::new(sim, number),
+            has_offsets: false,
             committed: 0,
         }
     }
@@ -73,12 +82,16 @@ impl Transactor {
             State::Ready if is_writing && sim.random.one_in(10) => self.begin(sim),
             State::Ready => {}
             State::Send { aborts_at } => self.send(sim, aborts_at),
+            State::CommitOffsets => self.commit_offsets(sim),
+            State::CheckOffsets if self.offsets.check(sim) => self.state = State::Ready,
+            State::CheckOffsets => {}
             _ if self.coordinator.node.is_none() => {
                 let id = &self.transactional_id;
                 self.coordinator.find_coordinator(&mut sim.cluster, id, 1);
             }
             State::Init => self.init(sim),
             State::AddPartitions => self.add_partitions(sim),
+            State::AddOffsets => self.add_offsets(sim),
             State::End { commits } => self.end(sim, commits),
         }
     }
@@ -151,6 +164,7 @@ impl Transactor {
         self.partitions.sort_unstable();
         self.partitions.dedup();
         (self.transaction, self.began) = (sim.ledger.transactions.len(), sim.now());
+        self.has_offsets = false;
         sim.ledger.transactions.push(Transaction::NotCommitted);
         self.state = State::AddPartitions;
         if self.is_protocol_2 {
@@ -219,17 +233,58 @@ impl Transactor {
             }
         }
         if self.senders.iter().all(|it| it.queued() == 0) {
-            let commits = !sim.random.one_in(5);
-            if commits {
-                sim.ledger.transactions[self.transaction] = Transaction::CommitRequested;
+            match (sim.random.one_in(2), self.is_protocol_2) {
+                (true, true) => self.state = State::CommitOffsets,
+                (true, false) => self.state = State::AddOffsets,
+                (false, _) => self.decide(sim),
             }
-            self.state = State::End { commits };
         } else if aborts_at.is_some_and(|at| at <= sim.now()) {
             if self.senders.iter().any(Sender::has_in_flight) {
                 sim.tally.hit("transaction: aborted with a batch in flight");
             }
             self.state = State::End { commits: false };
         }
+    }
+
+    fn add_offsets(&mut self, sim: &mut Sim) {
+        let request = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(self.id())
+            .with_producer_id(self.identity.0.into())
+            .with_producer_epoch(self.identity.1)
+            .with_group_id(self.offsets.group.clone());
+        if let Answer::Came(response) = self.coordinator.ask(&mut sim.cluster, || request, 3)
+            && self.on_response(sim, "AddOffsetsToTxn", response.error_code)
+        {
+            self.state = State::CommitOffsets;
+        }
+    }
+
+    fn commit_offsets(&mut self, sim: &mut Sim) {
+        let identity = Identity {
+            id: self.identity.0,
+            epoch: self.identity.1,
+            transactional_id: Some(&self.transactional_id),
+            version: if self.is_protocol_2 { 5 } else { 3 },
+        };
+        match self.offsets.commit(sim, identity, self.transaction as i64) {
+            Answer::Came(0) => {
+                self.has_offsets = true;
+                self.decide(sim);
+            }
+            Answer::Came(code) => drop(self.on_error(sim, "TxnOffsetCommit", code)),
+            // In protocol 1 the request could still join the next transaction of the same epoch.
+            Answer::Failed if !self.is_protocol_2 => self.state = State::Init,
+            Answer::None | Answer::Failed => {}
+        }
+    }
+
+    /// The application commits or aborts what it has written.
+    fn decide(&mut self, sim: &mut Sim) {
+        let commits = !sim.random.one_in(5);
+        if commits {
+            sim.ledger.transactions[self.transaction] = Transaction::CommitRequested;
+        }
+        self.state = State::End { commits };
     }
 
     fn end(&mut self, sim: &mut Sim, commits: bool) {
@@ -259,6 +314,12 @@ impl Transactor {
             (true, true) => "transaction: committed, protocol 2",
         });
         self.state = State::Ready;
+        if self.has_offsets {
+            if commits {
+                self.offsets.committed = self.transaction as i64;
+            }
+            self.state = State::CheckOffsets;
+        }
         if self.is_protocol_2 {
             self.on_new_epoch(sim, (response.producer_id.0, response.producer_epoch));
         } else if self.senders.iter().any(|it| it.queued() > 0) {

@@ -1,0 +1,116 @@
+//! A partition whose operator elects an unclean leader whenever it has none. It may lose records,
+//! so it is not in the ledger. Its replicas must still end up equal, it must keep what was
+//! acknowledged after the last election, and the other partitions of its set must lose nothing.
+
+use super::super::clients::{Answer, Line};
+use super::sim::Sim;
+use crate::base::{Span, Ticks};
+use crate::cluster::{MINIMUM, PartitionPlace};
+use crate::log::LeaderEpoch;
+use crate::shard::tests::{batch_of, creation, name, produce_of};
+use crate::wire::messages::ElectLeadersRequest;
+use crate::wire::messages::elect_leaders_request::TopicPartitions;
+
+pub const UNCLEAN_TOPIC: &str = "unclean";
+/// An election whose request has timed out is assumed to happen within this time, or never.
+const ELECTION_DELAY_MAX: Span = Span::seconds(15);
+
+pub struct UncleanPartition {
+    writer: Line,
+    operator: Line,
+    /// The number of the record in flight, and the leader epoch when it was sent.
+    sent: (usize, Option<LeaderEpoch>),
+    /// Until then a requested election may still happen.
+    may_elect_until: Ticks,
+    /// The records that were acknowledged since the last election.
+    promised: Vec<usize>,
+    pub acknowledged: usize,
+}
+
+fn place(sim: &Sim) -> Option<PartitionPlace> {
+    sim.metadata.partition(UNCLEAN_TOPIC, 0)
+}
+
+fn leader(sim: &Sim) -> Option<(usize, LeaderEpoch)> {
+    let (node, epoch) = sim.metadata.leader_of(place(sim)?)?;
+    Some((usize::from(node.0), epoch))
+}
+
+impl UncleanPartition {
+    /// Creates the topic. With two replicas and a minimum of one, a replica often lacks records.
+    pub fn create(sim: &mut Sim) -> Self {
+        let mut request = creation(UNCLEAN_TOPIC, 1, &[(MINIMUM, "1")]).with_timeout_ms(30_000);
+        request.topics[0].replication_factor = 2;
+        assert_eq!(sim.cluster.ask(0, &request, 7).topics[0].error_code, 0);
+        Self {
+            writer: sim.line(),
+            operator: sim.line(),
+            sent: (0, None),
+            may_elect_until: Ticks(0),
+            promised: Vec::new(),
+            acknowledged: 0,
+        }
+    }
+
+    pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
+        let leader = leader(sim);
+        if leader.is_none() || self.operator.waits() {
+            self.elect(sim);
+        }
+        if leader.is_none() && sim.now() < self.may_elect_until {
+            self.promised.clear();
+        }
+        if !self.writer.waits() {
+            let Some((node, epoch)) = leader.filter(|_| is_writing) else {
+                return;
+            };
+            self.writer.node = Some(node);
+            self.sent = (self.sent.0 + 1, Some(epoch));
+        }
+        let value = self.sent.0.to_string();
+        let request = || produce_of(UNCLEAN_TOPIC, 0, -1, batch_of(value.as_bytes()));
+        let Answer::Came(response) = self.writer.ask(&mut sim.cluster, request, 9) else {
+            return;
+        };
+        match response.responses[0].partition_responses[0].error_code {
+            0 if self.sent.1 == leader.map(|(_, epoch)| epoch) => {
+                self.acknowledged += 1;
+                self.promised.push(self.sent.0);
+            }
+            0 => {}
+            code => sim.expect_retriable("Produce", code, UNCLEAN_TOPIC),
+        }
+        self.writer.rest(&sim.cluster, Span::millis(40));
+    }
+
+    fn elect(&mut self, sim: &mut Sim) {
+        self.may_elect_until = sim.now() + ELECTION_DELAY_MAX;
+        let partition = TopicPartitions::default()
+            .with_topic(name(UNCLEAN_TOPIC))
+            .with_partitions(vec![0]);
+        let request = ElectLeadersRequest::default()
+            .with_election_type(1)
+            .with_topic_partitions(Some(vec![partition]));
+        if let Answer::Came(response) = self.operator.ask(&mut sim.cluster, || request, 2) {
+            let mut results = response.replica_election_results.iter();
+            if results.any(|it| it.partition_result[0].error_code == 0) {
+                sim.event("admin: unclean election", "");
+            }
+            self.operator.give_up(&mut sim.cluster);
+        }
+    }
+
+    /// The cluster is healthy, and its replicas are equal.
+    pub fn check(&self, sim: &mut Sim) {
+        let (place, (node, _)) = place(sim).zip(leader(sim)).expect("it has a leader");
+        let stored = sim.cluster.values_on_disk(node, place.stream);
+        let is_stored = |it: &&usize| stored.contains(&it.to_string().into_bytes());
+        if let Some(lost) = self.promised.iter().find(|it| !is_stored(it)) {
+            let detail = format!("{UNCLEAN_TOPIC}: record {lost}");
+            sim.violate("an acknowledged record is lost", detail);
+        }
+        if stored.len() < self.acknowledged {
+            sim.tally.hit("event: records lost by an unclean election");
+        }
+    }
+}
