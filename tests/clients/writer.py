@@ -3,9 +3,11 @@
 writer.py BOOTSTRAP TOPIC PARTITIONS
 
 Each partition gets 0, 1, 2 and so on, one every 10 ms, whatever becomes of those before. A line for
-each that is acknowledged: its partition, the number, and the time in microseconds.
+each that is acknowledged: its partition, the number, and the time in microseconds. With
+DEFAULT_SETTINGS in the environment it keeps the client's own timeouts and backoffs.
 """
 
+import os
 import select
 import sys
 import time
@@ -25,16 +27,15 @@ def told(failed, message):
 
 
 def main():
-    sender = Producer({
-        "bootstrap.servers": bootstrap,
-        "enable.idempotence": True,
-        "linger.ms": 0,
+    settings = {"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 0}
+    tuned = {
         # By default a leader that says nothing is waited for 60 s, a machine that is gone 30 s.
         "socket.timeout.ms": 1_000,
         "socket.connection.setup.timeout.ms": 1_000,
         # By default what was refused, as another node leads now, is sent there after 100 ms.
         "retry.backoff.ms": 10,
-    })
+    }
+    sender = Producer(settings if "DEFAULT_SETTINGS" in os.environ else settings | tuned)
     number, due = 0, time.monotonic()
     while not select.select([sys.stdin], [], [], 0)[0]:
         for partition in range(partitions):

@@ -12,9 +12,7 @@ use crate::cluster::Uuid;
 use crate::runtime::ConnectionId;
 use crate::shard::api::produce::call::ProduceCall;
 use crate::shard::config::address::Endpoint;
-use crate::shard::connection::workarounds::Workaround;
 use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
 use crate::wire::ErrorCode;
 use crate::wire::fetch_reply::{FetchReply, LeaderAndEpoch};
 use crate::wire::messages::produce_response::{LeaderIdAndEpoch, NodeEndpoint};
@@ -24,12 +22,6 @@ use crate::wire::messages::{ProduceResponse, fetch_response};
 const REFUSAL_WAIT_MAX: Span = Span::millis(100);
 
 impl Shard {
-    /// Whether `Workaround::HoldReplies` applies to a request. A single node needs none.
-    pub(super) fn may_hold_replies(&self, context: &RequestContext) -> bool {
-        let connections = &self.clients.connections;
-        self.nodes.is_some() && connections.needs(context.connection, Workaround::HoldReplies)
-    }
-
     /// Answers a Produce whose partitions all have their outcome, now or with `send_refusals`.
     pub(super) fn conclude_produce(&mut self, call: Box<ProduceCall>) {
         if self.is_ahead_of_leaders(&call) {
@@ -62,17 +54,6 @@ impl Shard {
             } else {
                 self.answer_produce(&call);
             }
-        }
-    }
-
-    /// Starts a `ReplyHold` if an idempotent batch of librdkafka is refused. Other producers have
-    /// no limit of five requests in flight, so some request might always lack its reply.
-    pub(super) fn hold_replies_after_refusal(&mut self, call: &ProduceCall) {
-        let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
-        if refused.any(|part| part.is_idempotent)
-            && let Some(client) = self.clients.connections.get_mut(call.context.connection)
-        {
-            client.reply_hold.begin(self.turn.now.ticks);
         }
     }
 

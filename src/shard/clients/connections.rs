@@ -414,10 +414,6 @@ impl Connections {
         if connection.closing {
             return;
         }
-        if connection.holds_replies(now) {
-            // The hold may be over in the next turn.
-            return touch(&mut self.touched, id, connection);
-        }
         // Mostly there is no more than one, which is sent in the vector that it has.
         let mut pieces = connection.slots.take_ready().unwrap_or_default();
         while let Some(reply) = connection.slots.take_ready() {

@@ -35,7 +35,6 @@ use share_sessions::ShareSessions;
 use slots::Slots;
 use steering::Steering;
 use view::View;
-use workarounds::reply_hold::ReplyHold;
 
 /// One connection. Plain state: `Connections` decides by it, and the driver owns the socket.
 #[derive(Debug)]
@@ -83,7 +82,6 @@ pub struct Connection {
     pub detaching: bool,
     /// Produce requests in flight that get no reply (acks=0).
     pub unacknowledged: usize,
-    pub reply_hold: ReplyHold,
     /// Its fetches that may wait for data.
     pub waiting_fetches: Vec<Token>,
     /// The members of share groups that read by it.
@@ -193,7 +191,6 @@ impl Connection {
             migrate_to: None,
             detaching: false,
             unacknowledged: 0,
-            reply_hold: ReplyHold::default(),
             waiting_fetches: Vec::new(),
             shares: ShareSessions::default(),
             slicing: false,
@@ -275,17 +272,6 @@ impl Connection {
     pub fn end_gently(&mut self) {
         self.draining = true;
         self.rejected = true;
-    }
-
-    /// True if no reply may be sent in this turn; see `ReplyHold`.
-    pub fn holds_replies(&mut self, now: Ticks) -> bool {
-        if !self.reply_hold.is_active() {
-            return false;
-        }
-        let is_decoded = !self.draining && self.migrate_to.is_none();
-        let is_answered = self.slots.are_ready() && (self.is_read() || !is_decoded);
-        self.reply_hold.release_if_due(is_answered, now);
-        self.reply_hold.is_active()
     }
 
     /// No request is in flight and no reply is being sent.
@@ -370,20 +356,6 @@ mod tests {
         let at = (ListenerId(0), Endpoint::new("localhost", 9092));
         let peer = SocketAddr::from(([127, 0, 0, 1], 50_000));
         Connection::new(peer, at, Ticks(0), ByteCount::mib(1))
-    }
-
-    #[test]
-    fn held_replies_wait_for_a_request_that_has_come_in_part_if_it_would_be_read() {
-        let mut memory = request_memory::RequestMemory::new(ByteCount::mib(1));
-        let frame = memory.begin_frame(crate::runtime::ConnectionId(1));
-        let mut connection = opened();
-        connection.reply_hold.begin(Ticks(0));
-        connection.partial_frame = Some((frame, Ticks(0)));
-        assert!(connection.holds_replies(Ticks(0)));
-
-        connection.migrate_to = Some(ShardId(1));
-
-        assert!(!connection.holds_replies(Ticks(0)));
     }
 
     #[test]

@@ -39,11 +39,6 @@ impl Slots {
         self.replies.pop_front().flatten()
     }
 
-    /// Every request has its reply.
-    pub fn are_ready(&self) -> bool {
-        self.replies.iter().all(Option::is_some)
-    }
-
     /// Requests whose replies were not taken yet.
     pub fn len(&self) -> usize {
         self.replies.len()

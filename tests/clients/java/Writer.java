@@ -39,6 +39,9 @@ public class Writer {
         Map<String, Object> settings = Map.of("bootstrap.servers", given[0],
             "request.timeout.ms", 1_000, "socket.connection.setup.timeout.ms", 1_000,
             "retry.backoff.max.ms", 100);
+        if (System.getenv("DEFAULT_SETTINGS") != null) {
+            settings = Map.of("bootstrap.servers", given[0]);
+        }
         var input = new Thread(Writer::awaitEnd);
         input.start();
         var strings = new StringSerializer();

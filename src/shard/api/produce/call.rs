@@ -22,8 +22,6 @@ pub struct ProduceCall {
     pub missing: usize,
     /// The part that was not forwarded yet.
     pub unread: Unread,
-    /// The client is librdkafka, in a cluster and outside of a transaction; see `ReplyHold`.
-    pub may_hold_replies: bool,
 }
 
 impl ProduceCall {
@@ -66,6 +64,4 @@ pub struct Part {
     /// The size of its batch, if that was made anew and is not appended yet.
     pub made: usize,
     pub outcome: Option<Result<Appended, ApiError>>,
-    /// Its batch has a producer id. Set only if `ProduceCall::may_hold_replies`.
-    pub is_idempotent: bool,
 }

@@ -24,7 +24,7 @@ use crate::shard::message::{
     AckWait, Message, Place, ProducePart, RequestContext, Shares, TransactionOf, Verification,
 };
 use crate::shard::timers::Token;
-use crate::wire::batch::{BatchHeader, CheckedBatch, Codec, check_produced};
+use crate::wire::batch::{CheckedBatch, Codec, check_produced};
 use crate::wire::messages::produce_request::PartitionProduceData;
 use crate::wire::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
@@ -79,7 +79,6 @@ impl Shard {
             topics: Vec::with_capacity(request.topic_data.len()),
             parts: Vec::new(),
             missing: 0,
-            may_hold_replies: request.transactional_id.is_none() && self.may_hold_replies(&context),
             unread: Unread {
                 acks: request.acks,
                 wait: match request.acks {
@@ -188,8 +187,6 @@ impl Shard {
     ) {
         let topic = call.topics.len() - 1;
         let (name, id) = &call.topics[topic];
-        let is_idempotent =
-            call.may_hold_replies && partition.records.as_ref().is_some_and(has_producer_id);
         let checked = self.find_topic(name, *id).and_then(|found| {
             let place = self.check_part(found, partition.index, call.unread.acks)?;
             let transaction = call.unread.transaction.as_ref();
@@ -218,7 +215,6 @@ impl Shard {
             index: partition.index,
             made: 0,
             outcome: None,
-            is_idempotent,
         };
         match checked {
             Ok((owner, part, conversion)) => {
@@ -296,7 +292,6 @@ impl Shard {
     /// Some partitions are led by other nodes: the reply says by which. That is rare, and the
     /// crate's encoder knows how.
     fn answer_elsewhere(&mut self, call: &ProduceCall) {
-        self.hold_replies_after_refusal(call);
         let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
             let own = call.parts.iter().filter(|part| part.topic == topic);
             TopicProduceResponse::default()
@@ -377,10 +372,6 @@ fn check_batch(
         ));
     }
     Ok(batch)
-}
-
-fn has_producer_id(batch: &Bytes) -> bool {
-    BatchHeader::parse(batch).is_ok_and(|header| header.producer_id >= 0)
 }
 
 /// The batches for `owner`.

@@ -1,5 +1,5 @@
 //! AddPartitionsToTxn 0-5. From version 4 on a request has several transactions, and may only
-//! verify that partitions belong to them (KIP-890). Kafka's brokers and proxies send those versions.
+//! verify that partitions belong to them (KIP-890). Only Kafka's brokers send those versions.
 
 use std::sync::Arc;
 

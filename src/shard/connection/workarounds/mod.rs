@@ -4,7 +4,6 @@
 //! switches them off. The table in `tuning/cluster.md` has the symptoms and the measured gains.
 
 pub mod disconnect;
-pub mod reply_hold;
 
 use super::client_library::Library;
 
@@ -16,8 +15,6 @@ pub enum Workaround {
     /// A Metadata response waits until the leaders are confirmed, and the client learns that a
     /// leader is gone before it learns the next one; see `api::workarounds`.
     DelayLeaders,
-    /// Responses are held back after a NOT_LEADER_OR_FOLLOWER; see `reply_hold`.
-    HoldReplies,
     /// Metadata omits brokers that cannot name the current leaders; see `api::workarounds`.
     OmitUninformedBrokers,
     /// An idle connection is closed by a reset. franz-go reads only while it waits for a response,
@@ -31,7 +28,7 @@ impl Workaround {
         // An application may replace librdkafka's software name with its own.
         let may_be_rdkafka = matches!(library, Library::Rdkafka { .. } | Library::Unknown);
         match self {
-            Self::Disconnect | Self::DelayLeaders | Self::HoldReplies => may_be_rdkafka,
+            Self::Disconnect | Self::DelayLeaders => may_be_rdkafka,
             Self::OmitUninformedBrokers => !may_be_rdkafka,
             Self::ResetOnClose => matches!(library, Library::Franz { .. }),
         }

@@ -23,19 +23,24 @@ func main() {
 	topic := os.Args[2]
 	partitions, failed := strconv.Atoi(os.Args[3])
 	check(failed)
-	sender, failed := kgo.NewClient(
+	settings := []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(os.Args[1], ",")...),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		// By default a leader that says nothing is waited for 20 s, a machine that is gone for 10 s,
-		// who leads is asked every 5 s at most, and what failed is tried again after 250 ms.
-		kgo.ProduceRequestTimeout(750*time.Millisecond),
-		kgo.RequestTimeoutOverhead(250*time.Millisecond),
-		kgo.DialTimeout(250*time.Millisecond),
-		kgo.MetadataMinAge(100*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		// Else a broker that dies while it is greeted ends the client: TLS might be missing.
 		kgo.AlwaysRetryEOF(),
-	)
+	}
+	if _, isDefault := os.LookupEnv("DEFAULT_SETTINGS"); !isDefault {
+		// By default a leader that says nothing is waited for 20 s, a machine that is gone for 10 s,
+		// who leads is asked every 5 s at most, and what failed is tried again after 250 ms.
+		settings = append(settings,
+			kgo.ProduceRequestTimeout(750*time.Millisecond),
+			kgo.RequestTimeoutOverhead(250*time.Millisecond),
+			kgo.DialTimeout(250*time.Millisecond),
+			kgo.MetadataMinAge(100*time.Millisecond),
+			kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
+		)
+	}
+	sender, failed := kgo.NewClient(settings...)
 	check(failed)
 
 	ended := make(chan struct{})
