@@ -191,7 +191,8 @@ pub fn report_stray_records(own: ShardId, stream: StreamId) {
     );
 }
 
-/// At the start of one of several nodes: names partitions that it alone had, on a lost disk.
+/// At the start of one of several nodes: names partitions whose last complete replica was on its
+/// lost disk.
 pub fn report_lost_partitions(own: NodeId, known: &Metadata) {
     let places = known.topics().flat_map(|topic| topic.partitions());
     let lost = places.filter(|place| known.holds(own, *place) && known.is_lost(*place));
@@ -201,8 +202,9 @@ pub fn report_lost_partitions(own: NodeId, known: &Metadata) {
     {
         tracing::error!(
             partitions,
-            "no disk has the records of these partitions any more, so that they have no leader: \
-             delete their topics, and create them anew"
+            "no replica of these partitions is known to have all of their records, so they have no \
+             leader: 'thalweg cluster elect' shows what the other replicas have; if there are \
+             none, delete the topics and create them again"
         );
     }
 }
