@@ -3,6 +3,12 @@
 use super::{ASK, Command, NodeId, Open, Origin, Out, QuorumLog};
 
 impl QuorumLog {
+    /// The metadata as it will be once all of this leader's proposals are committed.
+    #[cfg(test)]
+    pub fn proposed(&self) -> Option<&super::Metadata> {
+        self.ahead.as_ref()
+    }
+
     /// True if `settle` would put a command to the leader.
     pub fn has_unasked(&self) -> bool {
         let term = self.quorum.term();

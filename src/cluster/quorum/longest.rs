@@ -2,9 +2,9 @@
 //!
 //! With sound disks any winner has every committed entry. A node whose disk was rolled back has
 //! forgotten what it confirmed, and could elect a node that lacks committed entries, although a
-//! third one that has them is running. So nodes announce their logs on every new link. For a limited
-//! time a node without a leader neither campaigns with, nor supports, a log that is shorter than an
-//! announced one.
+//! third one that has them is running. So nodes announce their logs on every new link. For a
+//! limited time a node without a leader neither campaigns with a log that is shorter than an
+//! announced one, nor votes for such a log.
 
 use raft::eraftpb::{Message, MessageType};
 

@@ -281,6 +281,8 @@ impl Quorum {
         let is_first = others.all(|it| self.own <= *it);
         self.node.raft.become_follower(term, raft::INVALID_ID);
         self.hasty_attempts = HASTY_ATTEMPTS;
+        // The longest log may be that of the leader, which has ended.
+        self.longest = LongestLog::default();
         let asked = self.unheeded.take();
         match asked.filter(|asked| asked.term == term + 1) {
             Some(asked) if self.could_vote_for(&asked) => {

@@ -31,7 +31,7 @@ pub enum Change {
     /// Of two that are joining: both vote from now on.
     Voter(NodeId),
     Learner(NodeId),
-    /// These begin to join. They have what was decided: while they join there are no snapshots.
+    /// These begin to join. They have every earlier entry: while they join there are no snapshots.
     Pair([NodeId; 2]),
 }
 

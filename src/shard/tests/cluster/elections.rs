@@ -154,7 +154,12 @@ fn the_longest_metadata_log_wins_when_all_nodes_return_together() {
     for seed in 0..6 {
         let mut cluster = Cluster::formed(seed);
         let former = snapshot(&mut cluster, 2, &[0]);
-        kill_and_wait(&mut cluster, 0);
+        cluster.kill(0);
+        cluster.until("node 0 is fenced", |cluster| {
+            cluster
+                .metadata(1)
+                .is_some_and(|it| !it.is_there(NodeId(0)))
+        });
         let mut request = creation(TOPIC, 1, &[]);
         request.topics[0].replication_factor = 2;
         assert_eq!(cluster.ask(1, &request, 7).topics[0].error_code, 0);

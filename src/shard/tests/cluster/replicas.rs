@@ -134,6 +134,17 @@ impl Cluster {
         }
     }
 
+    /// True if any replica has an open transaction.
+    pub fn has_open_transaction(&mut self) -> bool {
+        let all = subjects(self.metadata(0).expect("it is up"));
+        all.iter().any(|subject| {
+            subject.nodes.iter().any(|node| {
+                let producers = self.producers(*node, subject.place).unwrap_or_default();
+                producers.iter().any(|it| it.open_since.is_some())
+            })
+        })
+    }
+
     #[track_caller]
     fn compare(&mut self, subject: &Subject, nodes: [usize; 2], stored: [&Stored; 2]) {
         let (place, which) = (subject.place, format!("{} on {nodes:?}", subject.name));

@@ -55,6 +55,10 @@ impl Run {
         }
         check_nothing_is_lost(&mut self.sim, &read);
         self.until("the cluster does not heal", |run| run.sim.is_healthy())?;
+        // Consumers do not notice one whose records were deleted before their leader got them.
+        self.until("a transaction stays open on a replica", |run| {
+            run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
+        })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));
         Some(())

@@ -36,7 +36,7 @@ use run::run;
 /// Seeds that have found a fault. They run with any number of seeds from 0 on.
 const KEPT_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
-    30, 31, 32, 33,
+    30, 31, 32, 33, 1149, 1151, 1204, 2143, 2238, 3089, 3181, 3211,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;

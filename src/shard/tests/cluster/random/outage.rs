@@ -4,7 +4,8 @@
 use super::faults::restart;
 use super::run::Run;
 use super::scenario::{DiskLoss, pick};
-use crate::base::{NodeId, Span};
+use crate::base::{NodeId, ShardId, Span};
+use crate::cluster::Metadata;
 
 impl Run {
     /// All nodes lose power, or several stop one after the other. Some lose their disks meanwhile.
@@ -17,6 +18,8 @@ impl Run {
             all.for_each(|node| self.faults.back_up(&mut self.sim, *node));
         }
         self.pass(Span::millis(300));
+        // What a controller has proposed may still be committed after it has stopped.
+        let mut proposed = Vec::new();
         if self.sim.random.one_in(2) {
             self.sim.event("fault: power cut of all nodes", "");
             nodes.iter().for_each(|it| self.sim.cluster.cut_power(*it));
@@ -25,14 +28,17 @@ impl Run {
             self.sim
                 .event("fault: nodes stop in turn", format_args!("{nodes:?}"));
             for node in &nodes {
+                proposed.extend(self.proposed_by(*node));
                 self.sim.cluster.kill(*node);
                 let gap = pick(&mut self.sim.random, &[5, 100, 400]);
                 self.pass(Span::millis(gap));
             }
         }
+        proposed.extend((0..self.sim.cluster.nodes).filter_map(|node| self.proposed_by(node)));
+        proposed.retain(|it| it.version() > self.sim.metadata.version());
         let mut lost = Vec::new();
         for node in nodes.iter().rev().take(2).copied() {
-            if self.sim.scenario.disk_loss == DiskLoss::Replaced && self.may_lose(node) {
+            if self.sim.scenario.disk_loss == DiskLoss::Replaced && self.may_lose(node, &proposed) {
                 self.faults.replace_disks(&mut self.sim, node);
                 lost.push(node);
             }
@@ -52,18 +58,23 @@ impl Run {
         }
     }
 
-    /// True if the metadata and every partition have a good copy without this node.
-    fn may_lose(&self, node: usize) -> bool {
+    fn proposed_by(&mut self, node: usize) -> Option<Metadata> {
+        let machine = self.sim.cluster.net.world(node).machine(ShardId::ZERO)?;
+        let quorum = machine.controller.as_ref()?.seen_quorum()?;
+        quorum.proposed().cloned()
+    }
+
+    /// True if the metadata and every partition have a good copy without this node, also after
+    /// the `proposed` changes.
+    fn may_lose(&self, node: usize, proposed: &[Metadata]) -> bool {
         let sim = &self.sim;
         let is_sound = |other: usize| other != node && !sim.suspects.contains(&other);
         let version = sim.metadata.version();
         let holders = (0..sim.cluster.nodes).filter(|it| self.versions[*it] == version);
         let voters = sim.cluster.nodes - 1 + sim.cluster.nodes % 2;
         let lost = sim.suspects.len() + 1;
-        let mut sets = sim
-            .metadata
-            .sets()
-            .filter(|it| sim.metadata.set_load(it.id) > 0);
+        let states = proposed.iter().chain([&sim.metadata]);
+        let mut sets = states.flat_map(|it| it.sets().filter(|set| it.set_load(set.id) > 0));
         2 * lost < voters
             && holders.filter(|it| is_sound(*it)).count() >= lost
             && sets.all(|set| {

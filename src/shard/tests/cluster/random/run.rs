@@ -13,7 +13,7 @@ use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Scenario};
-use super::sim::Sim;
+use super::sim::{Sim, is_logged};
 use super::transactions::Transactor;
 use super::unclean::UncleanPartition;
 use crate::base::Span;
@@ -73,7 +73,7 @@ pub fn run(seed: u64) -> Outcome {
         }
     };
     let mut log = Vec::new();
-    if std::env::var_os("THALWEG_SIM_LOG").is_some() {
+    if is_logged() {
         act();
     } else {
         log = logged(act);

@@ -8,6 +8,9 @@ use crate::runtime::sim::LinkSpeed;
 /// More than the 16 MiB that limit every request except Produce.
 pub const HUGE_BATCH_BYTES: usize = 17 << 20;
 
+/// The topic of `has_unclean_elections`.
+pub const UNCLEAN_TOPIC: &str = "unclean";
+
 /// How long a pass of the scrub takes, in runs that wait for one.
 pub const SCRUB_INTERVAL: Span = Span::seconds(5);
 

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use super::super::Cluster;
 use super::super::clients::{Answer, Line, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
-use super::scenario::Scenario;
-use super::unclean::UNCLEAN_TOPIC;
+use super::scenario::{Scenario, UNCLEAN_TOPIC};
 use crate::base::random::Random;
 use crate::base::{ShardId, Ticks};
 use crate::cluster::{Metadata, PartitionPlace, ReplicaSet};
@@ -35,6 +34,11 @@ pub struct Sim {
     pub violations: BTreeMap<&'static str, String>,
 }
 
+/// True if events and the brokers' logs are printed as they occur.
+pub fn is_logged() -> bool {
+    std::env::var_os("THALWEG_SIM_LOG").is_some()
+}
+
 impl Sim {
     pub fn now(&self) -> Ticks {
         self.cluster.net.now()
@@ -48,7 +52,7 @@ impl Sim {
     pub fn event(&mut self, kind: &'static str, detail: impl std::fmt::Display) {
         self.tally.hit(kind);
         let time = self.now().0 / 1_000_000;
-        if std::env::var_os("THALWEG_SIM_LOG").is_some() {
+        if is_logged() {
             println!("{time} ms: {kind}: {detail}");
         }
         self.events.push(format!("{time} ms: {kind}: {detail}"));
@@ -75,7 +79,10 @@ impl Sim {
         for node in 0..self.cluster.nodes {
             let known = self.cluster.metadata(node);
             if let Some(known) = known.filter(|it| it.version() > self.metadata.version()) {
-                self.metadata = known.clone();
+                let earlier = std::mem::replace(&mut self.metadata, known.clone());
+                if is_logged() {
+                    self.log_changed_sets(&earlier);
+                }
             }
         }
         if self.metadata.version() == before {
@@ -102,6 +109,15 @@ impl Sim {
         let mut live = self.ledger.live().into_iter();
         if let Some(id) = live.find(|id| self.place(*id).is_none()) {
             self.violate("a topic is lost", self.ledger.name(id));
+        }
+    }
+
+    fn log_changed_sets(&self, earlier: &Metadata) {
+        let metadata = &self.metadata;
+        for set in metadata.sets().filter(|it| metadata.set_load(it.id) > 0) {
+            if earlier.set(set.id) != Some(set) {
+                println!("version {}: {set:?}", metadata.version());
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! The offsets that a transactional producer commits, and the check of what a consumer then fetches.
+//! The offsets that a transactional producer commits, and the check of what is then fetched.
 //!
 //! A transaction commits its own index in the ledger as the offset, so every fetched offset names
 //! the transaction that wrote it.

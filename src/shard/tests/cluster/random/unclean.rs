@@ -3,6 +3,7 @@
 //! acknowledged after the last election, and the other partitions of its set must lose nothing.
 
 use super::super::clients::{Answer, Line};
+use super::scenario::UNCLEAN_TOPIC;
 use super::sim::Sim;
 use crate::base::{Span, Ticks};
 use crate::cluster::{MINIMUM, PartitionPlace};
@@ -11,7 +12,6 @@ use crate::shard::tests::{batch_of, creation, name, produce_of};
 use crate::wire::messages::ElectLeadersRequest;
 use crate::wire::messages::elect_leaders_request::TopicPartitions;
 
-pub const UNCLEAN_TOPIC: &str = "unclean";
 /// An election whose request has timed out is assumed to happen within this time, or never.
 const ELECTION_DELAY_MAX: Span = Span::seconds(15);
 
