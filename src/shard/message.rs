@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::{ByteCount, NodeId, ShardId, Ticks};
-use crate::cluster::{Change, Command, Metadata, Refusal};
+use crate::cluster::{Change, Command, Metadata, Refusal, Uuid};
 use crate::groups::{Answer, Ask};
 use crate::journal::{Slice, StreamId};
 use crate::log::{
@@ -168,6 +168,8 @@ pub enum Message {
         place: Place,
         partition: u32,
         ask: Box<Ask>,
+        /// Of a commit: the ids that its topics had where the request was checked.
+        topic_ids: Box<[Uuid]>,
     },
     /// Its reply. JoinGroup and SyncGroup may take minutes.
     Grouped {

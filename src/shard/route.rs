@@ -68,13 +68,13 @@ impl Shard {
 
             Message::Query { token, ask } => self.owner.query((from, token), ask, turn),
             Message::Queried { token, parts } => self.queried(token, parts),
-
             Message::Group {
                 token,
                 place,
                 partition,
                 ask,
-            } => (self.coordinator).asked((from, token, place), partition, *ask, turn),
+                topic_ids,
+            } => self.group_asked((from, token, place), partition, *ask, &topic_ids),
             Message::Grouped {
                 token,
                 place,

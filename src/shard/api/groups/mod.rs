@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::{ShardId, is_planted};
-use crate::cluster::PartitionPlace;
+use crate::cluster::{PartitionPlace, Uuid};
 use crate::groups::{Answer, Ask, GroupError, OFFSETS_TOPIC, partition_of};
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
@@ -129,15 +129,46 @@ impl Shard {
         let token = self.turn.next_token();
         self.requests.calls.open(token, Call::Group(Box::new(call)));
         for (shard, place, partition, ask) in questions {
-            let ask = Box::new(ask);
             let message = Message::Group {
                 token,
                 place,
                 partition,
-                ask,
+                topic_ids: self.committed_topic_ids(&ask),
+                ask: Box::new(ask),
             };
             self.turn.tell(shard, message);
         }
+    }
+
+    /// The ids of the topics to which a request commits offsets.
+    fn committed_topic_ids(&self, ask: &Ask) -> Box<[Uuid]> {
+        let (Ask::Commit(commit), Some(known)) = (ask, self.metadata.known()) else {
+            return Box::default();
+        };
+        let topics = (commit.offsets).chunk_by(|one, next| one.place.0 == next.place.0);
+        let topics = topics.filter_map(|offsets| known.topic(&offsets[0].place.0));
+        topics.map(|topic| topic.id).collect()
+    }
+
+    /// Hands a request to this shard's coordinator. A commit is refused with a retriable error if
+    /// this shard does not know one of its topics: offsets are stored by topic name, so one that
+    /// arrived after the deletion would be left to the next topic of that name.
+    pub(in crate::shard) fn group_asked(
+        &mut self,
+        (from, token, place): (ShardId, Token, Place),
+        partition: u32,
+        ask: Ask,
+        topic_ids: &[Uuid],
+    ) {
+        if topic_ids.iter().all(|id| self.find_topic("", *id).is_ok()) {
+            return (self.coordinator).asked((from, token, place), partition, ask, &mut self.turn);
+        }
+        let message = Message::Grouped {
+            token,
+            place,
+            answer: Box::new(ask.refused(GroupError::Loading)),
+        };
+        self.turn.tell(from, message);
     }
 
     /// The coordinator of a group.

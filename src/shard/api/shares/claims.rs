@@ -51,6 +51,7 @@ impl Shard {
                     place: Place(0),
                     partition,
                     ask: Box::new(groups::Ask::Claim { group }),
+                    topic_ids: Box::default(),
                 };
                 self.turn.tell(shard, message);
             }

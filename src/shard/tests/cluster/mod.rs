@@ -13,6 +13,7 @@ mod chance;
 mod clients;
 mod compaction;
 mod controller;
+mod deleted_topics;
 mod disks;
 mod elections;
 mod growth;
