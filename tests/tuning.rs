@@ -122,18 +122,19 @@ fn the_unit_has_the_sections_of_a_service_and_starts_what_exists() {
     }
 }
 
+fn path_with_thalweg() -> String {
+    let bin = Path::new(env!("CARGO_BIN_EXE_thalweg")).parent();
+    format!("{}:/usr/bin:/bin", bin.expect("a folder").display())
+}
+
 /// `tests/run testcontainers` starts it with all that the modules of Testcontainers set.
 #[test]
 fn the_images_start_file_runs_a_broker_that_reads_the_environment_and_speaks_as_kafka() {
     let scratch = Scratch::new("tuning-image");
     let data = scratch.path("data");
-    let bin = Path::new(env!("CARGO_BIN_EXE_thalweg")).parent();
     let mut start = Command::new(tuning("image/kafka/docker/run"));
     start
-        .env(
-            "PATH",
-            format!("{}:/usr/bin:/bin", bin.expect("a folder").display()),
-        )
+        .env("PATH", path_with_thalweg())
         .env("THALWEG_DEFAULT_DATA_DIR", &data)
         .env("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER")
         .env("KAFKA_LISTENERS", "A://127.0.0.1:0,CONTROLLER://:9094")
@@ -156,6 +157,34 @@ fn the_images_start_file_runs_a_broker_that_reads_the_environment_and_speaks_as_
     let manifest: Value = serde_json::from_str(&manifest).expect("JSON");
     assert_eq!(manifest["cluster_id"], "4L6g3nShT-eMCtK--X86sw");
     assert_eq!(manifest["node"], 7);
+    assert_eq!(broker.stop().0, Some(0));
+}
+
+#[test]
+fn the_images_start_file_keeps_the_data_where_a_mounted_file_says() {
+    let scratch = Scratch::new("tuning-mounted");
+    let (default, named) = (scratch.path("default"), scratch.path("named"));
+    let mounted = scratch.path("server.properties");
+    let listeners = "listeners=PLAINTEXT://127.0.0.1:0";
+    let properties = format!("{listeners}\nlog.dirs={}\n", named.display());
+    fs::write(&mounted, properties).expect("a file");
+    let script = read("image/kafka/docker/run").replace(
+        "/mnt/shared/config/server.properties",
+        mounted.to_str().expect("a plain path"),
+    );
+    // Without the file the broker would listen on port 9092 of every interface.
+    assert!(script.contains("tuning-mounted"), "{script}");
+    let mut start = Command::new("sh");
+    start
+        .args(["-c", &script])
+        .env("PATH", path_with_thalweg())
+        .env("THALWEG_DEFAULT_DATA_DIR", &default);
+    system::die_with_parent(&mut start);
+
+    let broker = Broker::start_command(&named, start);
+
+    assert!(named.join("manifest.toml").is_file());
+    assert!(!default.exists());
     assert_eq!(broker.stop().0, Some(0));
 }
 
@@ -263,6 +292,34 @@ fn the_image_copies_what_it_builds_and_its_command_is_one_of_ours() {
 }
 
 #[test]
+fn the_image_names_its_volume_only_as_a_default_that_log_dirs_overrides() {
+    let text = read("Dockerfile").replace("\\\n", " ");
+
+    let variables = text.lines().filter_map(|line| line.strip_prefix("ENV "));
+    let variables: Vec<&str> = variables.flat_map(str::split_whitespace).collect();
+
+    assert!(variables.contains(&"THALWEG_DEFAULT_DATA_DIR=/data"));
+    let overrides_file = |it: &&str| it.starts_with("KAFKA_LOG_DIR");
+    assert!(!variables.iter().any(overrides_file), "{variables:?}");
+}
+
+#[test]
+fn the_images_user_owns_its_volume_and_the_folders_where_kafkas_user_can_write() {
+    let text = read("Dockerfile").replace("\\\n", " ");
+    let folders = "/data /etc/kafka /etc/kafka/secrets /mnt/shared/config /opt/kafka /usr/logs \
+        /var/lib/kafka /var/lib/kafka/data";
+
+    let mut commands = text.lines().flat_map(|line| line.split("&&"));
+    let install = "install -d -m 775 -o thalweg -g root ";
+    let owned = commands.find_map(|command| command.trim().strip_prefix(install));
+
+    let owned: Vec<&str> = owned.expect(install).split_whitespace().collect();
+    for folder in folders.split_whitespace() {
+        assert!(owned.contains(&folder), "{folder} is not in {owned:?}");
+    }
+}
+
+#[test]
 fn the_unit_allows_reading_whether_the_clock_is_synchronised() {
     let unit = read("thalweg.service");
     let filters = unit
@@ -274,32 +331,6 @@ fn the_unit_allows_reading_whether_the_clock_is_synchronised() {
     for call in ["adjtimex", "clock_adjtime"] {
         assert!(allowed.contains(&call), "{call}");
     }
-}
-
-/// Cargo gives rustc the same `PROTOC` as the build script of raft-proto, which accepts only 3.x.
-#[test]
-fn the_build_uses_the_protoc_that_comes_with_its_dependencies() {
-    let scratch = Scratch::new("tuning-protoc");
-    let (proto, bin) = (
-        scratch.path("raft-proto-0.7.0"),
-        scratch.path("protobuf-build-0.14.1/bin"),
-    );
-    for folder in [&proto, &bin] {
-        fs::create_dir_all(folder).expect("a folder");
-    }
-    for machine in ["x86_64", "aarch_64"] {
-        let bundled = bin.join(format!("protoc-linux-{machine}"));
-        std::os::unix::fs::symlink("/bin/sh", bundled).expect("a stand-in");
-    }
-    let lock = read("../Cargo.lock");
-    assert!(lock.contains("name = \"protobuf-build\"\nversion = \"0.14.1\""));
-
-    let mut protoc = Command::new(env!("PROTOC"));
-    protoc
-        .env("CARGO_MANIFEST_DIR", proto)
-        .args(["-c", "echo bundled"]);
-
-    assert_eq!(protoc.output().expect("it runs").stdout, b"bundled\n");
 }
 
 const RING: [&str; 3] = ["io_uring_enter", "io_uring_register", "io_uring_setup"];

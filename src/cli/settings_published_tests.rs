@@ -5,7 +5,9 @@
 use std::fs;
 
 use super::*;
+use crate::cli::bind::warn_if_no_secret;
 use crate::cli::data_dir::{DataDir, Wanted};
+use crate::runtime::sim::logged;
 use crate::shard::{Addresses, Manifest};
 
 /// Apache Kafka's example for combined mode.
@@ -44,11 +46,13 @@ impl Drop for Scratch {
     }
 }
 
-/// Variables are written without `KAFKA_`. The last value of each counts.
+/// Variables are written without `KAFKA_`, which `CLUSTER_ID` does not have. The last value of each
+/// counts.
 fn start_with(flags: &[&str], default: &str, variables: &str) -> Result<Settings, Failure> {
     let variables = variables.split_whitespace().map(|variable| {
         let (name, value) = variable.split_once('=').expect("NAME=VALUE");
-        (format!("KAFKA_{name}"), value.to_owned())
+        let prefix = if name == "CLUSTER_ID" { "" } else { "KAFKA_" };
+        (format!("{prefix}{name}"), value.to_owned())
     });
     let default = (DEFAULT_DATA_DIR.to_owned(), default.to_owned());
     let variables: Vec<_> = variables.chain([default]).collect();
@@ -73,6 +77,37 @@ fn peer_port(variables: &str) -> (String, bool) {
     let peers = start(variables).expect(variables).peers.expect("a cluster");
     let HostPort { host, port } = peers.own_address();
     (format!("{host}:{port}"), peers.is_unprotected())
+}
+
+#[test]
+fn combined_nodes_form_one_cluster_whatever_their_ids_and_the_order_of_their_roles() {
+    let (uuid, words) = ("q1Sh-9_ISia_zwGINzRvyQ", "our-main-cluster");
+    let chart = "CLUSTER_ID= OFFSETS_TOPIC_REPLICATION_FACTOR=3 TRANSACTION_STATE_LOG_MIN_ISR=2 \
+        LOG_RETENTION_HOURS=24 MESSAGE_MAX_BYTES=16000000 DEFAULT_REPLICATION_FACTOR=3";
+    let reversed = "PROCESS_ROLES=controller,broker BROKER_ID={id} JMX_PORT=9101 HEAP_OPTS=-Xmx1g";
+    let replicated = "NUM_PARTITIONS=10 DEFAULT_REPLICATION_FACTOR=3 MIN_INSYNC_REPLICAS=2";
+    for (ids, cluster_id, more) in [
+        ([0, 1, 2], None, chart),
+        ([1, 2, 3], None, reversed),
+        ([0, 1, 2], Some(words), replicated),
+        ([1001, 1002, 1003], Some(uuid), ""),
+    ] {
+        let voters = ids.map(|id| format!("{id}@kafka-{id}:{}", 9093 + id));
+        let voters = format!("CONTROLLER_QUORUM_VOTERS={}", voters.join(","));
+        let named = cluster_id.map_or(String::new(), |it| format!("CLUSTER_ID={it}"));
+        for id in ids {
+            let more = more.replace("{id}", &id.to_string());
+            let variables = format!("{COMBINED} NODE_ID={id} {voters} {named} {more}");
+
+            let settings = start(&variables).expect(&variables);
+
+            let peers = settings.peers.expect(&variables);
+            let found = (peers.node(), peers.count(), settings.cluster_id.as_deref());
+            assert_eq!(found, (NodeId(id), 3, cluster_id), "{variables}");
+            let factor = settings.broker.number("default.replication.factor");
+            assert_eq!(factor, Some(3), "{variables}");
+        }
+    }
 }
 
 #[test]
@@ -136,6 +171,33 @@ fn nodes_need_no_secret_only_if_all_listeners_are_declared_plaintext() {
     check_refused(&format!("{COMBINED} PEER_SECRET_FILE=/no/such"), "/no/such");
     let flag = start_with(&["--peers", "a:1,b:2"], "/no/such/data", COMBINED);
     assert!(flag.is_err_and(|failure| failure.message.contains("need a secret")));
+}
+
+#[test]
+fn a_node_warns_once_if_other_machines_can_join_it_without_a_secret() {
+    let scratch = Scratch::new("warning");
+    let secret = scratch.0.join("secret");
+    fs::create_dir_all(&scratch.0).expect("a folder");
+    fs::write(&secret, "known to the nodes").expect("a file");
+    let with_secret = format!("PEER_SECRET_FILE={}", secret.display());
+    for (more, warnings) in [
+        ("", 1),
+        (with_secret.as_str(), 0),
+        ("CONTROLLER_QUORUM_VOTERS=1@127.0.0.1:1,2@127.0.0.1:2", 0),
+        ("CONTROLLER_QUORUM_VOTERS=2@kafka-2:9093", 0),
+    ] {
+        let lines = logged(|| {
+            let settings = start(&format!("{COMBINED} {more}")).expect(more);
+            warn_if_no_secret(settings.peers.as_ref());
+        });
+
+        assert_eq!(lines.len(), warnings, "{more}: {lines:?}");
+        for line in lines {
+            for words in ["WARN", "PLAINTEXT", "peer.secret.file", "port 9093"] {
+                assert!(line.contains(words), "{line}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -70,6 +70,18 @@ fn three_nodes_keep_three_copies_and_wait_for_two() {
 }
 
 #[test]
+fn a_port_for_each_shard_is_refused_in_a_cluster_with_the_reason() {
+    let alone = ["--listener-layout", "ports", "--node-id", "1"];
+    let in_cluster = [&alone[..], &["--peers", "localhost:1,localhost:2"]].concat();
+
+    let failure = resolved_with(&in_cluster, &[]).expect_err("a refusal");
+
+    let reason = "--peers: listener.layout is 'ports', which only a node that is alone can have";
+    assert_eq!(failure.message, reason);
+    assert!(resolved_with(&alone, &[]).is_ok_and(|it| it.layout == Layout::Ports));
+}
+
+#[test]
 fn the_voters_of_a_file_for_kafka_make_a_cluster_where_that_is_meant() {
     let local = "1@localhost:9093,2@localhost:9094";
     let remote = "1@one:9093,2@two:9093";
