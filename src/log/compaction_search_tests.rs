@@ -29,7 +29,7 @@ fn remaining(world: &mut World) -> Vec<(i64, i64)> {
         for slice in world.read(from).expect("it can be read") {
             from = slice.head.end().0;
             if !slice.head.is_hole() {
-                let all = records(&slice.payload, usize::MAX).expect("a batch");
+                let all = records(&slice.payload, 1 << 20).expect("a batch");
                 let all = all.map(|record| record.expect("whole"));
                 remaining.extend(all.map(|record| (record.offset, record.timestamp)));
             }
@@ -45,10 +45,20 @@ fn list(world: &mut World, spec: OffsetSpec) -> (i64, i64) {
 
 #[test]
 fn searches_agree_with_a_scan_of_the_remaining_records() {
-    for seed in 0..12 {
+    for seed in 0..18 {
         let mut random = Random::with_seed(seed);
         let mut log = Compacted::new(&[LAG]);
-        // Every third log spans several segments.
+        let codecs: &[Codec] = match seed {
+            0..12 => &[Codec::None],
+            _ => &[
+                Codec::Gzip,
+                Codec::Snappy,
+                Codec::Lz4,
+                Codec::Zstd,
+                Codec::None,
+            ],
+        };
+        // Every third uncompressed log spans several segments.
         let bytes = if seed % 3 == 0 { 8_000 } else { 10 };
         for number in 0..60 {
             // Records of the keys that are overwritten most have the largest timestamps.
@@ -63,7 +73,8 @@ fn searches_agree_with_a_scan_of_the_remaining_records() {
                 true => BatchBuilder::new().producer(number, 0, 0),
                 false => BatchBuilder::new(),
             };
-            append(&mut log, builder, &records, bytes);
+            let codec = codecs[number as usize % codecs.len()];
+            append(&mut log, builder.codec(codec), &records, bytes);
         }
         assert_eq!(log.compact_in_time(1).1, 300, "seed {seed}");
         if seed % 2 == 0 {
@@ -80,6 +91,7 @@ fn searches_agree_with_a_scan_of_the_remaining_records() {
         let latest = remaining.iter().min_by_key(|record| Reverse(record.1));
         let found = list(world, OffsetSpec::MaxTimestamp);
         assert_eq!(Some(&found), latest, "seed {seed}");
+        assert_eq!(list(world, OffsetSpec::Earliest).0, 0, "seed {seed}");
     }
 }
 
@@ -95,4 +107,5 @@ fn the_append_time_of_a_batch_without_records_finds_the_next_record() {
 
     assert_eq!(list(&mut log.world, OffsetSpec::Time(time)).0, 2);
     assert_eq!(list(&mut log.world, OffsetSpec::MaxTimestamp).0, 2);
+    assert_eq!(list(&mut log.world, OffsetSpec::Earliest).0, 0);
 }

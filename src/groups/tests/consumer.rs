@@ -301,6 +301,55 @@ fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
     assert_eq!(commit_of(&mut world, "a", 2, &[1]), stale, "assigned again");
 }
 
+/// KIP-1251 relaxes the epoch check of commits only.
+#[test]
+fn offset_fetch_with_the_former_member_epoch_is_stale() {
+    let mut world = World::new();
+    topic(&mut world, 2);
+    world.told("a", 0, &[]);
+    world.told("b", 0, &[]);
+    world.told("a", 1, &[0, 1]);
+    assert_eq!(world.told("a", 1, &[0]), (2, vec![0]));
+
+    let errors = [Some(2), Some(1), None].map(|epoch| {
+        let fetch = Ask::Fetch {
+            group: "g".into(),
+            member: epoch.map(|epoch| ("a".into(), epoch)),
+            places: None,
+        };
+        match world.ask(fetch) {
+            Answer::Fetched(result) => result.err(),
+            other => panic!("{other:?}"),
+        }
+    });
+
+    assert_eq!(errors, [None, Some(GroupError::StaleMemberEpoch), None]);
+}
+
+/// Producers from before KIP-447 send neither member id nor epoch.
+#[test]
+fn a_transactional_commit_needs_no_member_id_in_a_group_with_members() {
+    let mut world = World::new();
+    topic(&mut world, 1);
+    world.told("a", 0, &[]);
+
+    for (member, epoch, expected) in [("", -1, Ok(())), ("b", 1, Err(GroupError::UnknownMember))] {
+        let Ask::Commit(mut ask) = commit(member, epoch, "t", 5) else {
+            unreachable!()
+        };
+        ask.held_by = Some(Holder {
+            producer: 9,
+            epoch: 0,
+            id: "tx".into(),
+            joins: false,
+        });
+
+        let answer = world.ask(Ask::Commit(ask));
+
+        assert_eq!(answer, Answer::Committed(vec![expected]), "{member:?}");
+    }
+}
+
 #[test]
 fn an_older_epoch_commits_a_partition_that_is_pending_revocation() {
     let mut world = World::new();

@@ -1,11 +1,15 @@
 //! What nodes of a cluster tell of it, to metrics and to clients who ask.
 
 use super::cluster::Cluster;
-use super::{batch_of, creation, produce_of};
+use super::{batch_of, creation, name, produce_of, text};
 use crate::base::{Reading, ReadingValue, ShardId, Span};
 use crate::runtime::Machine;
 use crate::runtime::sim::DiskFaults;
-use crate::wire::messages::DescribeLogDirsRequest;
+use crate::wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use crate::wire::messages::{
+    DescribeLogDirsRequest, DescribeQuorumRequest, InitProducerIdRequest, ListGroupsRequest,
+    ListTransactionsRequest, MetadataRequest, TransactionalId,
+};
 
 /// Node 2, as the others name it.
 const THIRD: Option<&str> = Some("2000");
@@ -241,4 +245,115 @@ fn a_leader_tells_of_how_many_partitions_a_follower_lacks_records_until_it_has_t
 
     assert_eq!(most, 3);
     assert_eq!(behind(&mut cluster), [0, 0]);
+}
+
+#[test]
+fn metadata_lists_a_dead_node_as_offline_replica() {
+    let mut cluster = Cluster::formed(79);
+    cluster.create_topic(0, "t", 3);
+    cluster.until_whole();
+    let offline = |cluster: &mut Cluster, node| -> Vec<Vec<i32>> {
+        let response = cluster.ask(node, &MetadataRequest::default().with_topics(None), 12);
+        let partitions = response.topics[0].partitions.iter();
+        let ids = partitions.map(|it| it.offline_replicas.iter().map(|id| id.0).collect());
+        ids.collect()
+    };
+    assert_eq!(offline(&mut cluster, 0), [[0; 0]; 3]);
+
+    cluster.kill(2);
+    cluster.until_given_up(2);
+    cluster.pass(Span::seconds(1));
+
+    for node in 0..2 {
+        assert_eq!(offline(&mut cluster, node), [[2000]; 3], "node {node}");
+    }
+}
+
+/// The voters that are more than five offsets behind the high watermark, according to a node.
+fn lagging_voters(cluster: &mut Cluster, node: usize) -> Vec<i32> {
+    let topic = TopicData::default()
+        .with_topic_name(name("__cluster_metadata"))
+        .with_partitions(vec![PartitionData::default()]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+    let response = cluster.ask(node, &request, 2);
+    let quorum = &response.topics[0].partitions[0];
+    assert_eq!((quorum.error_code, quorum.current_voters.len()), (0, 3));
+    let voters = quorum.current_voters.iter();
+    let lagging = voters.filter(|it| it.log_end_offset < quorum.high_watermark - 5);
+    lagging.map(|it| it.replica_id.0).collect()
+}
+
+#[test]
+fn describe_quorum_shows_lag_only_for_the_voter_that_is_down() {
+    let mut cluster = Cluster::formed(80);
+    cluster.pass(Span::seconds(1));
+    for node in 0..3 {
+        assert_eq!(lagging_voters(&mut cluster, node), [0; 0], "node {node}");
+    }
+
+    cluster.kill(2);
+    cluster.until_given_up(2);
+    (0..10).for_each(|number| cluster.create_topic(0, &format!("t{number}"), 1));
+    assert_eq!(lagging_voters(&mut cluster, 0), [2000], "at once");
+    cluster.pass(Span::seconds(1));
+
+    for node in 0..2 {
+        assert_eq!(lagging_voters(&mut cluster, node), [2000], "node {node}");
+    }
+}
+
+/// Admin clients concatenate the responses of all brokers.
+#[test]
+fn each_group_and_each_transaction_is_listed_by_exactly_one_node() {
+    let mut cluster = Cluster::formed(81);
+    cluster.create_topic(0, "t", 1);
+    let ids: Vec<String> = (10..22).map(|number| format!("id-{number}")).collect();
+    for id in &ids {
+        cluster.commit_first_offset(id, "t");
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(TransactionalId(text(id))))
+            .with_transaction_timeout_ms(60_000);
+        cluster.insist((1, id), &request, 4, |it| it.error_code);
+    }
+    cluster.pass(Span::seconds(1));
+
+    let (mut groups, mut transactions) = (Vec::new(), Vec::new());
+    for node in 0..3 {
+        let listed = cluster.ask(node, &ListGroupsRequest::default(), 4);
+        groups.extend(listed.groups.iter().map(|it| it.group_id.to_string()));
+        let listed = cluster.ask(node, &ListTransactionsRequest::default(), 0);
+        let states = listed.transaction_states.iter();
+        transactions.extend(states.map(|it| it.transactional_id.to_string()));
+    }
+
+    groups.sort();
+    transactions.sort();
+    assert_eq!(groups, ids);
+    assert_eq!(transactions, ids);
+}
+
+#[test]
+fn every_node_reports_the_rack_of_each_broker() {
+    let racks = [(0, "east"), (1000, "west"), (2000, "north")];
+    let mut cluster = Cluster::down(82, 1);
+    for (node, (_, rack)) in racks.into_iter().enumerate() {
+        cluster.broker_configs = vec![("broker.rack", rack.into())];
+        cluster.boot(node);
+    }
+    cluster.until_whole();
+
+    for node in 0..3 {
+        let response = cluster.ask(node, &MetadataRequest::default(), 12);
+
+        let brokers = response.brokers.iter();
+        let mut found: Vec<_> = brokers
+            .map(|it| (it.node_id.0, it.rack.as_deref()))
+            .collect();
+        found.sort_unstable();
+        assert_eq!(
+            found,
+            racks.map(|(id, rack)| (id, Some(rack))),
+            "node {node}"
+        );
+    }
 }

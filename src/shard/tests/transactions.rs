@@ -8,6 +8,9 @@ use crate::wire::batch::{BatchHeader, Marker};
 use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use crate::wire::messages::fetch_response::PartitionData;
 use crate::wire::messages::offset_fetch_request::*;
+use crate::wire::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use crate::wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 
 /// A transactional producer, as librdkafka is one.
@@ -68,23 +71,33 @@ impl Producer {
     }
 
     pub fn send(&mut self, broker: &mut Broker, partition: i32, value: &[u8]) -> i16 {
+        self.send_with(broker, partition, value, 9)
+    }
+
+    /// From version 12 on, Produce also adds the partition to the transaction (KIP-890).
+    fn send_with(&self, broker: &mut Broker, partition: i32, value: &[u8], version: i16) -> i16 {
         let batch = BatchBuilder::new()
             .producer(self.id, self.epoch, self.next)
             .transactional()
             .value(1_760_000_000_000, value);
         let request = produce_of("t", partition, -1, batch.build());
         let request = request.with_transactional_id(Some(id()));
-        let response = broker.ask(self.socket, &request, 9);
+        let response = broker.ask(self.socket, &request, version);
         response.responses[0].partition_responses[0].error_code
     }
 
     pub fn end(&self, broker: &mut Broker, commits: bool) -> i16 {
+        self.end_with(broker, commits, 3)
+    }
+
+    /// From version 5 on, EndTxn bumps the epoch (KIP-890).
+    fn end_with(&self, broker: &mut Broker, commits: bool, version: i16) -> i16 {
         let request = EndTxnRequest::default()
             .with_transactional_id(id())
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(commits);
-        broker.ask(self.socket, &request, 3).error_code
+        broker.ask(self.socket, &request, version).error_code
     }
 
     /// One record to partition 0, in a transaction of its own.
@@ -272,6 +285,64 @@ fn a_producer_whose_transaction_timed_out_gets_the_next_epoch_and_commits_again(
 
     let (values, _) = committed_values(&committed(&mut broker, 0, 0));
     assert_eq!(values, [b"next"]);
+}
+
+fn add_offsets(producer: &Producer, broker: &mut Broker) -> i16 {
+    let request = AddOffsetsToTxnRequest::default()
+        .with_transactional_id(id())
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_group_id(GroupId(text("g")));
+    broker.ask(producer.socket, &request, 3).error_code
+}
+
+/// Sends TxnOffsetCommit 5, which needs no AddOffsetsToTxn before it (KIP-890).
+fn commit_offsets(producer: &Producer, broker: &mut Broker) -> i16 {
+    let topic = TxnOffsetCommitRequestTopic::default()
+        .with_name(name("t"))
+        .with_partitions(vec![TxnOffsetCommitRequestPartition::default()]);
+    let request = TxnOffsetCommitRequest::default()
+        .with_transactional_id(id())
+        .with_group_id(GroupId(text("g")))
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_generation_id(-1)
+        .with_topics(vec![topic]);
+    broker.ask(producer.socket, &request, 5).topics[0].partitions[0].error_code
+}
+
+/// Clients choose by these codes between aborting and giving up.
+#[test]
+fn a_producer_whose_transaction_timed_out_gets_the_error_codes_of_its_protocol() {
+    use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, ProducerFenced};
+    type Step = fn(&Producer, &mut Broker) -> i16;
+    let produce: Step = |producer, broker| producer.send_with(broker, 0, b"late", 12);
+    let commit: Step = |producer, broker| producer.end_with(broker, true, 5);
+    let abort: Step = |producer, broker| producer.end_with(broker, false, 5);
+    let steps: [(&str, bool, Step, ErrorCode); 7] = [
+        ("offsets", false, add_offsets, ProducerFenced),
+        ("commit", false, |it, to| it.end(to, true), ProducerFenced),
+        ("abort", false, |it, to| it.end(to, false), ProducerFenced),
+        ("produce", true, produce, InvalidProducerEpoch),
+        ("offsets", true, commit_offsets, InvalidProducerEpoch),
+        ("commit", true, commit, InvalidTxnState),
+        ("abort", true, abort, ErrorCode::None),
+    ];
+    for (what, is_kip_890, step, expected) in steps {
+        let mut broker = start(1);
+        let mut producer = Producer::begin(&mut broker);
+        if !is_kip_890 {
+            assert_eq!(producer.add(&mut broker, &[0]), [0]);
+        }
+        let version = if is_kip_890 { 12 } else { 9 };
+        assert_eq!(producer.send_with(&mut broker, 0, b"slow", version), 0);
+        producer.next += 1;
+        broker.pass(Span::seconds(11));
+
+        let code = step(&producer, &mut broker);
+
+        assert_eq!(code, expected.code(), "{what}, KIP-890: {is_kip_890}");
+    }
 }
 
 #[test]

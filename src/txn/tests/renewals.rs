@@ -143,3 +143,68 @@ fn both_generations_of_clients_may_follow_one_another() {
     assert_eq!(world.end(old, false), Ok(old));
     assert_eq!(world.told(), [(0, next.epoch + 1, false)]);
 }
+
+/// EndTxn in one of the two transaction protocols.
+type Protocol = fn(&mut World, Producer, bool) -> Result<Producer, TxnError>;
+
+const OLD: Protocol = World::end;
+const NEW: Protocol = World::renew;
+
+fn with_open_transaction() -> (World, Producer) {
+    let mut world = World::start();
+    let producer = world.begin(None).expect("it is new");
+    assert_eq!(world.add(producer, &[0]), DONE);
+    (world, producer)
+}
+
+/// A stream processor recovers with a saved producer id and epoch, and may repeat the commit.
+#[test]
+fn a_commit_can_be_repeated_in_either_protocol_and_cannot_be_aborted() {
+    for (name, end) in [("old", OLD), ("new", NEW)] {
+        let (mut world, producer) = with_open_transaction();
+
+        let errors = [true, true, false].map(|commits| {
+            let result = end(&mut world, producer, commits);
+            world.mark();
+            result.err()
+        });
+
+        assert_eq!(errors, [None, None, Some(TxnError::InvalidState)], "{name}");
+        assert_eq!(world.state(), State::CompleteCommit, "{name}");
+    }
+}
+
+#[test]
+fn a_commit_of_a_completed_transaction_is_refused_in_the_other_protocol() {
+    let (fenced, invalid) = (TxnError::Fenced, TxnError::InvalidState);
+    for (name, first, commits, second, expected) in [
+        ("committed new, commit old", NEW, true, OLD, fenced),
+        ("committed old, commit new", OLD, true, NEW, invalid),
+        ("aborted new, commit old", NEW, false, OLD, fenced),
+        ("aborted old, commit new", OLD, false, NEW, invalid),
+    ] {
+        let (mut world, producer) = with_open_transaction();
+        first(&mut world, producer, commits).expect("it ends");
+        world.mark();
+
+        let result = second(&mut world, producer, true);
+
+        assert_eq!(result, Err(expected), "{name}");
+    }
+}
+
+#[test]
+fn a_commit_is_refused_in_either_protocol_after_another_producer_took_the_id() {
+    for (name, end) in [("old", OLD), ("new", NEW)] {
+        let (mut world, producer) = with_open_transaction();
+        let init = world.send(begin_of(None, 200));
+        world.flush();
+        world.mark();
+        assert!(matches!(world.answer(init), Some(Answer::Begun(Ok(_)))));
+
+        let result = end(&mut world, producer, true);
+
+        let is_refused = matches!(result, Err(TxnError::InvalidState | TxnError::Fenced));
+        assert!(is_refused, "{name}: {result:?}");
+    }
+}

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{Cluster, NODES, creation};
 use crate::base::plant::plant;
 use crate::base::{ShardId, Span};
+use crate::runtime::sim::logged;
 use crate::shard::tests::{fetch_of, produce_of};
 use crate::wire::batch::{BatchBuilder, BatchHeader, NewRecord, records};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
@@ -134,6 +135,27 @@ fn a_replica_that_is_filled_after_compaction_has_what_is_left_and_can_lead() {
     let mut expected = newest;
     expected.extend((300..302).map(|it| (it, it.to_string())));
     assert_eq!(cluster.consume(), expected);
+}
+
+#[test]
+fn a_round_of_compaction_logs_nothing_at_info() {
+    let mut cluster = Cluster::formed(96);
+    cluster.create_compacted("86400000");
+    let stream = cluster.place(TOPIC, 0).stream;
+
+    let lines = logged(|| {
+        cluster.write(0..50);
+        cluster.pass(Span::seconds(40));
+    });
+
+    for node in 0..NODES {
+        assert_eq!(
+            cluster.values_on_disk(node, stream).len(),
+            KEYS,
+            "node {node}"
+        );
+    }
+    assert!(lines.is_empty(), "{lines:#?}");
 }
 
 #[test]

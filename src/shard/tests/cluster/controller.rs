@@ -6,9 +6,11 @@ use super::placing::MINIMUM;
 use super::scripted::{TOPIC, with_topic};
 use crate::admin::ResourceKind;
 use crate::base::Span;
+use crate::shard::tests::configs::describe_of;
 use crate::shard::tests::{creation, text};
 use crate::wire::ErrorCode;
 use crate::wire::messages::IncrementalAlterConfigsRequest;
+use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
 use crate::wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -58,6 +60,35 @@ fn the_clusters_minimum_holds_for_existing_topics_without_their_own() {
     cluster.boot(2);
     cluster.until_whole();
     cluster.check_everywhere(&["one", "two"]);
+}
+
+#[test]
+fn a_cluster_wide_minimum_of_one_lets_one_of_two_replicas_take_a_record_and_is_described() {
+    let mut cluster = Cluster::formed(43);
+    let mut request = creation(TOPIC, -1, &[]);
+    let replicas = vec![2000.into(), 0.into()];
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(replicas);
+    request.topics[0].assignments = vec![assignment];
+    assert_eq!(cluster.create(&request), Ok(2));
+    cluster.produce("one");
+    cluster.kill(2);
+    cluster.until_given_up(2);
+    let check = |cluster: &mut Cluster, minimum: &str, expected: ErrorCode| {
+        cluster.pass(Span::seconds(1));
+        let request = describe_of(ResourceKind::Topic as i8, TOPIC, Some(&[MINIMUM]));
+        let response = cluster.ask(0, &request, 4);
+        assert_eq!(
+            response.results[0].configs[0].value.as_deref(),
+            Some(minimum)
+        );
+        let code = cluster.produce_within(Span::seconds(2), 0, "two");
+        assert_eq!(code, Some(expected.code()), "minimum {minimum}");
+    };
+    check(&mut cluster, "2", ErrorCode::NotEnoughReplicas);
+
+    set_minimum(&mut cluster, Some("1"), 1);
+
+    check(&mut cluster, "1", ErrorCode::None);
 }
 
 #[test]

@@ -1,14 +1,23 @@
 //! Which nodes get the replicas of a topic, how many must have a record, and who leads.
 
+use super::clients::{Committer, node_of};
 use super::{Cluster, NODES};
 use crate::base::NodeId;
+use crate::base::random::Random;
 use crate::cluster::ReplicaSet;
-use crate::shard::tests::{creation, name};
+use crate::groups::OFFSETS_TOPIC;
+use crate::shard::tests::transactions::{committed_values, id};
+use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of};
+use crate::txn::TRANSACTIONS_TOPIC;
 use crate::wire::ErrorCode;
+use crate::wire::batch::BatchBuilder;
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
 use crate::wire::messages::elect_leaders_request::TopicPartitions;
-use crate::wire::messages::{CreatePartitionsRequest, CreateTopicsRequest, ElectLeadersRequest};
+use crate::wire::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DescribeClusterRequest, ElectLeadersRequest,
+    EndTxnRequest, InitProducerIdRequest, MetadataRequest,
+};
 
 pub const MINIMUM: &str = "min.insync.replicas";
 
@@ -33,6 +42,11 @@ impl Cluster {
         let known = self.metadata(0).expect("it is up");
         let set = place.set.and_then(|set| known.set(set));
         ReplicaSet::clone(set.expect("it is replicated"))
+    }
+
+    /// Commits an offset of partition 0 for a group, with retries as a client makes them.
+    pub fn commit_first_offset(&mut self, group: &str, topic: &str) {
+        Committer::new(topic, group, Random::with_seed(self.seed)).commit_up_to(self, 1);
     }
 }
 
@@ -150,6 +164,114 @@ fn a_new_topic_avoids_a_missing_node_if_the_others_are_enough() {
             assert!(!set.nodes.contains(&NodeId(2)), "{set:?}");
             assert!(set.leader.is_some() && set.is_whole(), "{set:?}");
         }
+    }
+}
+
+/// A new cluster whose node 2 is down and fenced.
+fn without_node_2(seed: u64) -> Cluster {
+    let mut cluster = Cluster::formed(seed);
+    cluster.kill(2);
+    cluster.until_given_up(2);
+    cluster
+}
+
+/// The leader of a partition, once the two running nodes agree on it.
+fn leader_of(cluster: &mut Cluster, topic: &str, partition: u32) -> usize {
+    cluster.until("both nodes know the leader", |cluster| {
+        let [first, second] = [0, 1].map(|node| cluster.leader(node, topic, partition));
+        first.is_some() && first == second
+    });
+    cluster.leader(0, topic, partition).expect("it is led")
+}
+
+#[test]
+fn describe_cluster_lists_a_dead_node_only_with_include_fenced_brokers() {
+    let mut cluster = without_node_2(28);
+
+    for (version, fenced, expected) in [
+        (1, false, &[0, 1][..]),
+        (2, false, &[0, 1]),
+        (2, true, &[0, 1, 2]),
+    ] {
+        let request = DescribeClusterRequest::default()
+            .with_endpoint_type(1)
+            .with_include_fenced_brokers(fenced);
+        let response = cluster.ask(0, &request, version);
+
+        let mut nodes: Vec<usize> = response
+            .brokers
+            .iter()
+            .map(|it| node_of(&it.host))
+            .collect();
+        nodes.sort_unstable();
+        assert_eq!(nodes, expected, "version {version}");
+    }
+}
+
+#[test]
+fn every_partition_of_a_topic_created_while_a_node_is_down_takes_a_record() {
+    let mut cluster = without_node_2(29);
+
+    for (topic, factor) in [("three", 3), ("two", 2), ("one", 1)] {
+        let mut request = creation(topic, 6, &[]);
+        request.topics[0].replication_factor = factor;
+        assert_eq!(cluster.create(&request), Ok(factor));
+
+        let codes = [0, 1, 2, 3, 4, 5].map(|partition| {
+            let leader = leader_of(&mut cluster, topic, partition);
+            let request = produce_of(topic, partition as i32, -1, batch_of(b"one"));
+            cluster.ask(leader, &request, 9).responses[0].partition_responses[0].error_code
+        });
+        assert_eq!(codes, [0; 6], "{topic}");
+    }
+}
+
+/// Commits one record in a transaction (KIP-890), and waits until consumers can read it.
+fn commit_transaction(cluster: &mut Cluster, topic: &str) {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id()))
+        .with_transaction_timeout_ms(60_000);
+    let producer = cluster.insist((1, "tx"), &request, 4, |it| it.error_code);
+    let batch = BatchBuilder::new()
+        .producer(producer.producer_id.0, producer.producer_epoch, 0)
+        .transactional()
+        .value(1_760_000_000_000, b"one");
+    let request = produce_of(topic, 0, -1, batch.build()).with_transactional_id(Some(id()));
+    let leader = leader_of(cluster, topic, 0);
+    let response = cluster.ask(leader, &request, 12);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    let request = EndTxnRequest::default()
+        .with_transactional_id(id())
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch)
+        .with_committed(true);
+    cluster.insist((1, "tx"), &request, 5, |it| it.error_code);
+    let fetch = fetch_of(&[(topic, 0, 0)], 0, 0).with_isolation_level(1);
+    cluster.until("the record is committed", |cluster| {
+        let response = cluster.ask(leader, &fetch, 11);
+        committed_values(&response.responses[0].partitions[0]).0 == [b"one"]
+    });
+}
+
+#[test]
+fn internal_topics_created_while_a_node_is_down_work_and_get_three_in_sync_replicas() {
+    let mut cluster = without_node_2(30);
+    cluster.create_topic(0, "t", 1);
+
+    cluster.commit_first_offset("g", "t");
+    commit_transaction(&mut cluster, "t");
+    cluster.boot(2);
+    cluster.until_whole();
+
+    let response = cluster.ask(0, &MetadataRequest::default().with_topics(None), 12);
+    for (topic, partitions) in [(OFFSETS_TOPIC, 50), (TRANSACTIONS_TOPIC, 50), ("t", 1)] {
+        let found = response
+            .topics
+            .iter()
+            .find(|it| it.name == Some(name(topic)));
+        let found = found.expect("the topic exists").partitions.iter();
+        let in_sync: Vec<usize> = found.map(|it| it.isr_nodes.len()).collect();
+        assert_eq!(in_sync, vec![3; partitions], "{topic}");
     }
 }
 
