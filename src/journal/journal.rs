@@ -342,7 +342,7 @@ impl Journal {
         self.cleaner.rewritten(slices);
     }
 
-    /// True if a rewriting goes on in the next turn though nothing happens: it should come at once.
+    /// True if the cleaner goes on in the next turn though nothing happens: it should come at once.
     pub fn rewrites_on(&self) -> bool {
         self.cleaner.wants_turn(&self.writer) && self.writer.runs() && !self.writer.is_closing()
     }
@@ -437,8 +437,10 @@ impl Journal {
         Some(index.old_until(run, stream.first, time))
     }
 
-    /// Asks, at the end of this turn, what the file system has and can still give.
+    /// To be called every few seconds. Asks, at the end of this turn, what the file system has and
+    /// can still give, and looks for segments to clean.
     pub fn survey(&mut self) {
+        self.cleaner.look_soon();
         self.writer.files.survey();
     }
 

@@ -142,6 +142,11 @@ impl Cleaner {
         }
     }
 
+    /// Looks for work as soon as it rests. An idle shard would take minutes for `TURNS_PER_LOOK`.
+    pub fn look_soon(&mut self) {
+        self.turns = TURNS_PER_LOOK;
+    }
+
     /// The end of some stream was cut.
     pub fn cut(&mut self) {
         let is_missed = is_planted("moved row revives a cut entry");
@@ -471,14 +476,14 @@ impl Cleaner {
 
     fn end(&mut self, load: Load, book: &mut Book) {
         self.rest(book);
+        // More segments may wait to be cleaned.
+        self.look_soon();
         let victims = match load {
             Load::Victims(victims) => victims,
             Load::Parts(join) => {
                 if join.aim == Aim::Rewrite {
                     self.rewriting = Stage::Ended(Some(join.end));
                 }
-                // Segments may wait to be cleaned.
-                self.turns = TURNS_PER_LOOK;
                 return;
             }
         };
@@ -513,6 +518,7 @@ fn next_part<'a>(reached: &Reached, book: &'a Book) -> Option<(&'a Stream, &'a P
     let stream = book.streams.at(reached.slot)?;
     let mut parts = stream.parts.iter();
     let part = parts.find(|it| reached.load.holds(stream.id, it) && it.end > reached.from)?;
+    debug_assert!(part.end > stream.first, "a trimmed part: {stream:?}");
     Some((stream, part))
 }
 

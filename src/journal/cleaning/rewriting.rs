@@ -90,11 +90,11 @@ impl Cleaner {
         self.gathered.is_empty() && flow.is_done()
     }
 
-    /// True if a rewriting goes on in the next turn though nothing happens: it should come at once.
+    /// True if the cleaner goes on in the next turn though nothing happens: it should come at once.
     pub fn wants_turn(&self, writer: &Writer) -> bool {
         let may_stage = || writer.spares_a_slice(UNWRITTEN_BYTES_MAX.0, self.slice_in);
         let flow = match &self.rewriting {
-            Stage::Idle => return false,
+            Stage::Idle => return matches!(self.phase, Phase::Looking(_)),
             Stage::Ended(_) => return true,
             Stage::Wanted(_) => None,
             Stage::UnderWay(flow) if !flow.anew.is_empty() && may_stage() => return true,

@@ -33,7 +33,7 @@ pub struct Stream {
     /// joined (`joining`), or that were cut: their footers do not tell what of the stream is kept
     /// there.
     pub left_below: u32,
-    /// Ordered by index; without overlap.
+    /// Ordered by index; without overlap. Each ends above `first`: the cleaner reads from there.
     pub parts: Vec<Part>,
 }
 
@@ -184,7 +184,7 @@ impl Stream {
                 self.left_below = self.left_below.max(part.segment + 1);
             }
             // What stays is told before what goes, so that no segment seems empty between.
-            if part.first < end {
+            if part.first.max(self.first) < end {
                 let kept = part.below(end);
                 kept.shares().for_each(&mut changed);
                 self.parts.push(kept);

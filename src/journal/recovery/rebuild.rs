@@ -421,7 +421,7 @@ impl<'a> Rebuild<'a> {
         replay: &mut dyn Replay,
     ) -> Result<(), JournalError> {
         let state = state.and_then(|bytes| read_state(&seen.row, bytes));
-        let Some(state) = state else {
+        let Some(mut state) = state else {
             return Err(JournalError::Checksum {
                 file: source.file.file,
                 at: Position(u64::from(seen.at)),
@@ -431,6 +431,8 @@ impl<'a> Rebuild<'a> {
         };
         let stream = seen.row.stream;
         self.saved.remove(&stream);
+        // Version 0.2.0 kept the trimmed front of a part when it cut a stream at its first index.
+        state.parts.retain(|part| part.end > state.first);
         replay.restored(stream, state.first, state.end, state.snapshot);
         for share in state.parts.iter().flat_map(Part::shares) {
             self.book.change(share);

@@ -94,6 +94,25 @@ fn a_stream_can_be_cut_to_nothing_and_begin_anew() {
     assert_eq!(world.end_of(16), 2);
 }
 
+/// A follower truncates to its log start offset, which lies inside a part.
+#[test]
+fn a_cut_at_the_first_index_gives_up_the_trimmed_front_of_its_part() {
+    let mut world = World::new(2);
+    for _ in 0..30 {
+        world.stage_patiently(16, 2, 500);
+    }
+    world.trim(16, 20);
+    world.settle();
+
+    world.cut(16, 20);
+
+    assert_eq!(world.journal.stream_bytes(StreamId(16)), ByteCount(0));
+    world.stage_patiently(16, 2, 10);
+    world.check_all();
+    world.crash_and_reopen();
+    world.check_all();
+}
+
 #[test]
 fn a_place_or_a_term_that_can_not_follow_is_an_error() {
     let mut world = World::new(3);

@@ -66,6 +66,31 @@ fn an_idle_journal_keeps_nothing_but_the_open_segment_until_that_is_half_full() 
     world.check_all();
 }
 
+/// Retention removes the burst after the last write. Each segment also has some of a slow stream.
+#[test]
+fn the_space_of_a_burst_comes_back_in_an_idle_journal() {
+    let mut world = World::with(2, settings());
+    for number in 0..4_000 {
+        world.stage_patiently(STREAM, 1, 2_000);
+        if number % 50 == 0 {
+            world.stage_patiently(STREAM + 1, 1, 100);
+        }
+        world.step();
+    }
+    world.settle();
+    assert!(world.disk.used() > 30 * SEGMENT);
+    let end = world.end_of(STREAM);
+    world.trim(STREAM, end);
+
+    pass(&mut world, 5);
+
+    let segments = world.journal.writer.book.segments.len();
+    assert!(segments <= 3, "{segments} segments are in use");
+    rest(&mut world);
+    assert!(world.disk.used() <= 4 * SEGMENT + SLOTS);
+    world.check_all();
+}
+
 /// Writes on while the next file's preparation does not end, until there is no room: how much that
 /// was since it was asked for.
 fn written_while_preparing(world: &mut World) -> u64 {

@@ -417,6 +417,10 @@ impl World {
         let book = &self.journal.writer.book;
         let mut counts: BTreeMap<u32, (i64, i32, i32)> = BTreeMap::new();
         let streams = (0..book.streams.slots()).filter_map(|slot| book.streams.at(slot));
+        for stream in streams.clone() {
+            let is_trimmed = |part: &Part| part.end <= stream.first;
+            assert!(!stream.parts.iter().any(is_trimmed), "{stream:?}");
+        }
         for share in streams.flat_map(|stream| stream.parts.iter().flat_map(Part::shares)) {
             let count = counts.entry(share.segment).or_default();
             count.0 += share.bytes;
