@@ -44,6 +44,8 @@ pub struct Write {
 pub(super) struct OpenWrite {
     pub partition: u32,
     pub changes: Vec<Change>,
+    /// For each change that commits an offset: the id that its topic had then.
+    pub topic_ids: Vec<Option<Uuid>>,
     pub held_by: Option<Holder>,
     pub after: After,
     /// Answers that do not rest on it, but on what was decided before them.
@@ -196,15 +198,19 @@ impl Context<'_> {
     ) -> WriteId {
         self.writes.next += 1;
         let id = WriteId(self.writes.next);
+        let topic_id = |change: &Change| Some(self.topics.find(change.committed_topic()?)?.id);
+        let topic_ids: Vec<Option<Uuid>> = changes.iter().map(topic_id).collect();
+        let records = changes.iter().zip(&topic_ids);
         self.out.writes.push(Write {
             id,
             partition,
-            records: changes.iter().map(Change::encode).collect(),
+            records: records.map(|(it, id)| it.encode_with(*id)).collect(),
             held_by: held_by.clone(),
         });
         let open = OpenWrite {
             partition,
             changes,
+            topic_ids,
             held_by,
             after,
             also: Vec::new(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::ask::{Answer, Ask, BeatAsk, Caller, CommitAsk, GroupId, JoinAsk, Joined};
 use super::claims::Claims;
 use super::config::{ConsumerConfig, GroupConfig, StreamsConfig};
-use super::context::{After, Alarms, Context, Effects, Usage, WriteId, Writes};
+use super::context::{After, Alarms, Context, Effects, Usage, Writes};
 use super::error::GroupError;
 use super::group::Group;
 use super::offsets;
@@ -289,7 +289,7 @@ impl Groups {
             Ask::Leave { members, .. } => group.leave(caller, &members, &mut cx),
             Ask::Fetch { places, member, .. } => {
                 let may_fetch = group.check_fetch(member.as_ref());
-                let found = may_fetch.map(|()| group.fetch(places));
+                let found = may_fetch.map(|()| group.fetch(places, cx.topics));
                 cx.answer(caller, Answer::Fetched(found));
             }
             Ask::Describe { .. } => {
@@ -337,150 +337,6 @@ impl Groups {
             && let Some(group) = self.groups.remove(id)
         {
             self.usage.sub(group.own_bytes());
-        }
-    }
-
-    /// The write is durable, or can not be made. Called for every write, for those of one partition
-    /// in their order.
-    pub fn written(
-        &mut self,
-        id: WriteId,
-        result: Result<(), GroupError>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let Some(open) = self.writes.open.remove(&id) else {
-            return;
-        };
-        let ids: Vec<GroupId> = open
-            .changes
-            .iter()
-            .map(|change| change.group().clone())
-            .collect();
-        for change in open.changes {
-            match &open.held_by {
-                Some(holder) if result.is_ok() => {
-                    self.hold(open.partition, holder.producer, change)
-                }
-                Some(_) | None => self.settle(change, result.is_ok()),
-            }
-        }
-        let result = self.with_earlier(open.partition, &open.after, result);
-        self.follow(open.after, result, now, out);
-        let also = open.also.into_iter().map(|(caller, answer)| match result {
-            Ok(()) => (caller, answer),
-            Err(error) => (caller, answer.failed(error)),
-        });
-        out.answers.extend(also);
-        for id in ids {
-            self.forget_if_vacant(&id);
-        }
-    }
-
-    /// The result of a write and of those before it that belong to it.
-    fn with_earlier(
-        &mut self,
-        partition: u32,
-        after: &After,
-        result: Result<(), GroupError>,
-    ) -> Result<(), GroupError> {
-        let Some(shelf) = self.shelves.get_mut(&partition) else {
-            return result;
-        };
-        let result = shelf.failed.take().map_or(result, Err);
-        if matches!(after, After::More) {
-            shelf.failed = result.err();
-        }
-        result
-    }
-
-    fn settle(&mut self, change: Change, is_durable: bool) {
-        if let Change::Claim { group, is_there } = &change {
-            let usage = &mut self.usage;
-            return (self.claims).settle(group, *is_there, is_durable, usage);
-        }
-        let Some(group) = self.groups.get_mut(change.group()) else {
-            return;
-        };
-        if let Some(own) = &mut group.consumer {
-            match is_durable {
-                true => own.is_visible = true,
-                false => own.lost(change.clone()),
-            }
-        }
-        if let (Some(own), Change::Streams { .. }) = (&mut group.streams, &change) {
-            match is_durable {
-                true => own.is_visible = true,
-                false => own.lost(change.clone()),
-            }
-        }
-        match change {
-            Change::Group { value, .. } => {
-                group.unwritten = group.unwritten.saturating_sub(1);
-                if is_durable {
-                    group.has_record = value.is_some();
-                }
-            }
-            Change::Claim { .. } => {}
-            Change::Part { .. } | Change::Streams { .. } => {
-                group.unwritten = group.unwritten.saturating_sub(1);
-            }
-            Change::Offset { place, value, .. } => {
-                let value = is_durable.then_some(value);
-                group.offsets.ended(&place, value, &mut self.usage);
-            }
-        }
-    }
-
-    fn follow(
-        &mut self,
-        after: After,
-        result: Result<(), GroupError>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let (groups, mut cx) = self.parts(now, out);
-        match after {
-            After::Nothing | After::More => {}
-            After::Assigned {
-                group,
-                generation,
-                assignments,
-            } => {
-                if let Some(group) = groups.get_mut(&group) {
-                    group.assigned(generation, assignments, result, &mut cx);
-                }
-            }
-            After::Returned {
-                caller,
-                group,
-                joined,
-            } => match result {
-                Ok(()) => cx.answer(caller, Answer::Joined(joined)),
-                Err(error) => {
-                    // Its new id is not durable: it has to begin anew.
-                    cx.refuse_join(caller, "", error);
-                    if let Some(group) = groups.get_mut(&group) {
-                        group.remove(&joined.member, &mut cx);
-                        group.member_gone(&mut cx);
-                    }
-                }
-            },
-            After::Answer { caller, answer } => {
-                let answer = match result {
-                    Ok(()) => answer,
-                    Err(error) => answer.failed(error),
-                };
-                cx.answer(caller, answer);
-            }
-            After::Deleted { group, caller } => {
-                if let Some(group) = groups.get_mut(&group) {
-                    group.deleted(result, &mut cx);
-                }
-                if let Some(caller) = caller {
-                    cx.answer(caller, Answer::Deleted(result));
-                }
-            }
         }
     }
 

@@ -12,7 +12,7 @@ impl Group {
     /// is left of it.
     pub fn expire(&mut self, now: WallMs, cx: &mut Context<'_>) {
         let places = self.offsets.settled();
-        let over = places.filter(|(place, committed)| self.is_over(place, committed, now, cx));
+        let over = places.filter(|(place, it)| self.is_over(place, &it.committed, now, cx));
         let over: Vec<Place> = over.map(|(place, _)| place).collect();
         let all = over.len() == self.offsets.places().len();
         let is_idle =

@@ -10,7 +10,7 @@ use super::consumer::ConsumerGroup;
 use super::context::{After, Context, What, WriteId};
 use super::error::GroupError;
 use super::member::Member;
-use super::offsets::Offsets;
+use super::offset_store::Offsets;
 use super::records::{Change, GroupRecord, MemberRecord};
 use super::state::State;
 use super::story::Story;
@@ -49,6 +49,9 @@ pub(super) struct Group {
     pub offsets: Offsets,
     /// The group has a durable record of its own.
     pub has_record: bool,
+    /// It stays after its last offset is gone, until the next check for expired offsets. So in
+    /// Kafka, and a script may delete a topic first and then the group that read it.
+    pub has_had_offsets: bool,
     /// Records of the group that are not durable yet.
     pub unwritten: u32,
     /// The last write of the group's own records.
@@ -78,6 +81,7 @@ impl Group {
             invited: BTreeMap::new(),
             offsets: Offsets::default(),
             has_record: false,
+            has_had_offsets: false,
             unwritten: 0,
             last_write: None,
             story: None,
@@ -156,7 +160,8 @@ impl Group {
     pub fn is_visible(&self) -> bool {
         let consumer = self.consumer.as_ref().is_some_and(|own| own.is_visible);
         let streams = self.streams.as_ref().is_some_and(|own| own.is_visible);
-        self.has_record || self.offsets.has_visible() || consumer || streams
+        let has_offsets = self.has_had_offsets || self.offsets.has_visible();
+        self.has_record || has_offsets || consumer || streams
     }
 
     /// Members of the newer protocols.
@@ -173,6 +178,7 @@ impl Group {
             && self.invited.is_empty()
             && self.unwritten == 0
             && !self.has_record
+            && !self.has_had_offsets
             && self.consumer.is_none()
             && self.streams.is_none()
             && self.offsets.is_empty()

@@ -48,11 +48,13 @@ mod kinds;
 pub mod streams;
 pub mod topics;
 
+mod offset_store;
 mod offsets;
 mod view;
 
 mod expiry;
 mod restore;
+mod written;
 
 pub mod records;
 pub mod subscription;

@@ -1,249 +1,16 @@
-//! Committed offsets: of one group, and what may be committed, fetched and deleted.
-//!
-//! A commit is visible once its record is durable; records become durable in the order of the log,
-//! and a later one never gives way to an earlier one. That holds for offsets of transactions, too:
-//! their place is that of their record, not of the decision. After a compaction, or a restart, only
-//! the newest record of a partition is left to tell what was committed.
+//! The requests about a group's offsets: what may be committed, fetched and deleted.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ask::{Answer, Caller, CommitAsk, Fetched, MemberId, NewOffset, Place};
-use super::context::{After, Context, Usage};
+use super::context::{After, Context};
 use super::error::GroupError;
 use super::group::Group;
+use super::offset_store::StoredOffset;
 use super::records::{Change, Committed};
 use super::state::State;
 use super::topics::Topics;
 use crate::base::{WallMs, is_planted};
-
-/// What one offset takes in memory besides its metadata; a topic takes as much again.
-const ENTRY_BYTES: usize = 128;
-
-/// One partition's offset.
-#[derive(Debug, Default)]
-struct Entry {
-    visible: Option<Committed>,
-    /// The number of the record that says so, perhaps a tombstone. A group's records about offsets
-    /// are numbered as they become durable.
-    record: u64,
-    /// Records about it that are not durable yet.
-    unwritten: u32,
-    /// Newer offsets that count once their holders have decided so.
-    held: u32,
-}
-
-/// The offsets of one group.
-#[derive(Debug, Default)]
-pub(super) struct Offsets {
-    topics: BTreeMap<Arc<str>, BTreeMap<i32, Entry>>,
-    visible: usize,
-    /// By their holders.
-    held: BTreeMap<i64, BTreeMap<Place, Held>>,
-    /// The number of its last record.
-    last_record: u64,
-}
-
-/// An offset that counts once its holder has decided so.
-#[derive(Debug)]
-struct Held {
-    value: Committed,
-    /// As in `Entry`.
-    record: u64,
-}
-
-impl Offsets {
-    pub fn is_empty(&self) -> bool {
-        self.topics.is_empty()
-    }
-
-    pub fn has_visible(&self) -> bool {
-        self.visible > 0
-    }
-
-    pub fn contains(&self, place: &Place) -> bool {
-        let topic = self.topics.get(&place.0);
-        topic.is_some_and(|topic| topic.contains_key(&place.1))
-    }
-
-    pub fn get(&self, place: &Place) -> Option<&Committed> {
-        self.topics.get(&place.0)?.get(&place.1)?.visible.as_ref()
-    }
-
-    /// All that is visible, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (Place, &Committed)> + '_ {
-        self.topics.iter().flat_map(|(topic, entries)| {
-            entries.iter().filter_map(|(partition, entry)| {
-                let place = (topic.clone(), *partition);
-                Some((place, entry.visible.as_ref()?))
-            })
-        })
-    }
-
-    /// All places with an offset, visible or on its way.
-    pub fn places(&self) -> Vec<Place> {
-        let topics = self.topics.iter();
-        let of = |(topic, entries): (&Arc<str>, &BTreeMap<i32, Entry>)| {
-            let partitions = entries.keys();
-            partitions
-                .map(|partition| (topic.clone(), *partition))
-                .collect::<Vec<_>>()
-        };
-        topics.flat_map(of).collect()
-    }
-
-    /// Places of one topic.
-    pub fn places_of(&self, topic: &str) -> Vec<Place> {
-        let Some((topic, entries)) = self.topics.get_key_value(topic) else {
-            return Vec::new();
-        };
-        entries
-            .keys()
-            .map(|partition| (topic.clone(), *partition))
-            .collect()
-    }
-
-    /// Visible, no record on its way, and nothing to be decided.
-    pub fn settled(&self) -> impl Iterator<Item = (Place, &Committed)> {
-        self.topics.iter().flat_map(|(topic, entries)| {
-            entries.iter().filter_map(|(partition, entry)| {
-                let is_settled = entry.unwritten == 0 && entry.held == 0;
-                let settled = entry.visible.as_ref().filter(|_| is_settled)?;
-                Some(((topic.clone(), *partition), settled))
-            })
-        })
-    }
-
-    /// What `began` and `ended` have added to `Usage`.
-    pub fn bytes(&self) -> usize {
-        let topics = self.topics.iter();
-        let of = |(topic, entries): (&Arc<str>, &BTreeMap<i32, Entry>)| {
-            let texts: usize = entries.values().map(|entry| length(&entry.visible)).sum();
-            entries.len() * (2 * ENTRY_BYTES + topic.len()) + texts
-        };
-        let held = self.held.values().flat_map(BTreeMap::values);
-        topics.map(of).sum::<usize>() + held.map(Held::bytes).sum::<usize>()
-    }
-
-    /// A record about `place` is on its way.
-    pub fn began(&mut self, place: &Place, usage: &mut Usage) {
-        if !self.contains(place) {
-            usage.add(2 * ENTRY_BYTES + place.0.len());
-        }
-        let topic = self.topics.entry(place.0.clone()).or_default();
-        topic.entry(place.1).or_default().unwritten += 1;
-    }
-
-    /// The record is durable, or (None) will not be.
-    pub fn ended(&mut self, place: &Place, value: Option<Option<Committed>>, usage: &mut Usage) {
-        self.last_record += 1;
-        let record = self.last_record;
-        if matches!(value, Some(None)) {
-            self.drop_held(place, usage);
-        }
-        self.becomes(place, value.map(|value| (record, value)), usage);
-    }
-
-    /// A record about `place` is on its way no longer. It says what is visible now, if no later one
-    /// has said otherwise.
-    fn becomes(
-        &mut self,
-        place: &Place,
-        said: Option<(u64, Option<Committed>)>,
-        usage: &mut Usage,
-    ) {
-        let Some(topic) = self.topics.get_mut(&place.0) else {
-            return;
-        };
-        let Some(entry) = topic.get_mut(&place.1) else {
-            return;
-        };
-        entry.unwritten = entry.unwritten.saturating_sub(1);
-        if let Some((record, value)) = said.filter(|(record, _)| *record > entry.record) {
-            entry.record = record;
-            usage.add(length(&value));
-            usage.sub(length(&entry.visible));
-            self.visible += usize::from(value.is_some());
-            self.visible -= usize::from(entry.visible.is_some());
-            entry.visible = value;
-        }
-        if entry.visible.is_none() && entry.unwritten == 0 && entry.held == 0 {
-            usage.sub(2 * ENTRY_BYTES + place.0.len());
-            topic.remove(&place.1);
-            if topic.is_empty() {
-                self.topics.remove(&place.0);
-            }
-        }
-    }
-}
-
-impl Offsets {
-    /// The record is durable, and its holder decides whether it counts.
-    pub fn hold(&mut self, holder: i64, place: Place, value: Committed, usage: &mut Usage) {
-        let topic = self.topics.get_mut(&place.0);
-        let Some(entry) = topic.and_then(|topic| topic.get_mut(&place.1)) else {
-            return;
-        };
-        entry.unwritten = entry.unwritten.saturating_sub(1);
-        self.last_record += 1;
-        let own = Held {
-            value,
-            record: self.last_record,
-        };
-        usage.add(own.bytes());
-        let held = self.held.entry(holder).or_default();
-        match held.insert(place, own) {
-            Some(before) => usage.sub(before.bytes()),
-            None => entry.held += 1,
-        }
-    }
-
-    /// The holder has decided.
-    pub fn decide(&mut self, holder: i64, counts: bool, usage: &mut Usage) {
-        for (place, own) in self.held.remove(&holder).unwrap_or_default() {
-            usage.sub(own.bytes());
-            let topic = self.topics.get_mut(&place.0);
-            if let Some(entry) = topic.and_then(|topic| topic.get_mut(&place.1)) {
-                entry.held = entry.held.saturating_sub(1);
-                entry.unwritten += 1;
-            }
-            let said = counts.then_some((own.record, Some(own.value)));
-            self.becomes(&place, said, usage);
-        }
-    }
-
-    /// Drops the pending transactional offsets of a partition after its tombstone. They can never
-    /// count, so OffsetFetch must not wait for their transactions.
-    fn drop_held(&mut self, place: &Place, usage: &mut Usage) {
-        let topic = self.topics.get_mut(&place.0);
-        let entry = topic.and_then(|topic| topic.get_mut(&place.1));
-        let Some(entry) = entry.filter(|entry| entry.held > 0) else {
-            return;
-        };
-        entry.held = 0;
-        self.held.retain(|_, pending| {
-            usage.sub(pending.remove(place).map_or(0, |own| own.bytes()));
-            !pending.is_empty()
-        });
-    }
-
-    fn is_held(&self, place: &Place) -> bool {
-        let topic = self.topics.get(&place.0);
-        let entry = topic.and_then(|topic| topic.get(&place.1));
-        entry.is_some_and(|entry| entry.held > 0)
-    }
-}
-
-impl Held {
-    fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.value.metadata.as_ref().map_or(0, |text| text.len())
-    }
-}
-
-fn length(value: &Option<Committed>) -> usize {
-    let metadata = value.as_ref().and_then(|value| value.metadata.as_ref());
-    metadata.map_or(0, |metadata| metadata.len())
-}
 
 impl Group {
     /// Answers when the offsets are durable.
@@ -357,22 +124,19 @@ impl Group {
     }
 
     /// The offsets at these places; None: all.
-    pub fn fetch(&self, places: Option<Vec<Place>>) -> Vec<Fetched> {
+    pub fn fetch(&self, places: Option<Vec<Place>>, topics: &Topics) -> Vec<Fetched> {
+        let counts = |place: &Place, it: &StoredOffset| !it.is_of_former_topic(&place.0, topics);
+        let answer = |place: Place, found: Option<&StoredOffset>| Fetched {
+            is_held: self.offsets.is_held(&place),
+            ..fetched(place, found.map(|it| &it.committed))
+        };
         let Some(places) = places else {
-            let all = self.offsets.iter();
-            let all = all.map(|(place, found)| Fetched {
-                is_held: self.offsets.is_held(&place),
-                ..fetched(place, Some(found))
-            });
-            return all.collect();
+            let all = self.offsets.iter().filter(|(place, it)| counts(place, it));
+            return all.map(|(place, it)| answer(place, Some(it))).collect();
         };
         let found = places.into_iter().map(|place| {
-            let is_held = self.offsets.is_held(&place);
-            let found = self.offsets.get(&place).cloned();
-            Fetched {
-                is_held,
-                ..fetched(place, found.as_ref())
-            }
+            let found = self.offsets.get(&place).filter(|it| counts(&place, it));
+            answer(place, found)
         });
         found.collect()
     }

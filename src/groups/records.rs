@@ -3,22 +3,27 @@
 //!
 //! Keys begin with a number that says what they are: 0 and 1 a committed offset, 2 a classic group,
 //! 11 the id of a share group (`claims`), the others are parts of consumer groups and of streams
-//! groups (their `part_codec`s). Of the first three, values are written in version 3, or 1 where an
-//! offset has an expiry of its own; all versions are read (from 4 on they are flexible). Source:
-//! Kafka's `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey`, `GroupMetadataValue`.
+//! groups (their `part_codec`s). A classic group is written in version 3. An offset is written in
+//! version 4 with the id of its topic, in version 3 without one, and in version 1 if it has an
+//! expiry of its own. All versions are read (from 4 on they are flexible). Source: Kafka's
+//! `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey`, `GroupMetadataValue`.
 
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use uuid::Uuid;
 
 use super::ask::{GroupId, MemberId, Place};
 use super::consumer::Part;
-use super::flexible::key_of;
+use super::flexible::{key_of, put_compact, put_tag};
 use super::streams;
 use crate::base::{WallMs, varint};
 
 /// The number of Kafka's `ShareGroupMetadataKey`.
 const CLAIM: i16 = 11;
+
+/// The tagged field of an offset's value that has the topic id.
+const TOPIC_ID_TAG: u32 = 0;
 
 /// What a record takes besides names and values.
 const RECORD_BYTES: usize = 64;
@@ -127,7 +132,20 @@ impl Change {
         RECORD_BYTES + self.group().len() + own
     }
 
+    /// The topic for which it commits an offset.
+    pub(super) fn committed_topic(&self) -> Option<&str> {
+        match self {
+            Self::Offset { place, value, .. } if value.is_some() => Some(&place.0),
+            _ => None,
+        }
+    }
+
     pub fn encode(&self) -> Record {
+        self.encode_with(None)
+    }
+
+    /// `topic_id` is that of `committed_topic`.
+    pub(super) fn encode_with(&self, topic_id: Option<Uuid>) -> Record {
         match self {
             Self::Group { group, value } => Record {
                 key: key_of(2, group, None).into(),
@@ -151,7 +169,7 @@ impl Change {
                 key.put_i32(place.1);
                 Record {
                     key: key.into(),
-                    value: value.as_ref().map(Committed::encode),
+                    value: value.as_ref().map(|value| value.encode(topic_id)),
                 }
             }
         }
@@ -166,7 +184,7 @@ impl Change {
                 let topic: Arc<str> = at.text()??.into();
                 let place = (topic, at.i32()?);
                 let value = match value {
-                    Some(value) => Some(Committed::decode(&value)?),
+                    Some(value) => Some(Committed::decode(&mut Reader::new(&value))?),
                     None => None,
                 };
                 Some(Self::Offset {
@@ -206,25 +224,48 @@ fn claim() -> Bytes {
     out.into()
 }
 
+/// The topic id in the value of an offset's record. None: the record has none.
+pub(super) fn topic_id_in(value: &[u8]) -> Option<Uuid> {
+    let mut at = Reader::new(value);
+    Committed::decode(&mut at)?;
+    let id = at.flexible.then(|| at.tag(TOPIC_ID_TAG))???;
+    Uuid::from_slice(id).ok().filter(|id| !id.is_nil())
+}
+
 impl Committed {
-    fn encode(&self) -> Bytes {
+    fn encode(&self, topic_id: Option<Uuid>) -> Bytes {
         let metadata = self.metadata.as_deref().unwrap_or("");
-        let mut out = Vec::with_capacity(32 + metadata.len());
-        out.put_i16(if self.expires.is_some() { 1 } else { 3 });
-        out.put_i64(self.offset);
-        if self.expires.is_none() {
-            out.put_i32(self.leader_epoch);
-        }
-        put_text(&mut out, metadata);
-        out.put_i64(self.at.0);
-        if let Some(expires) = self.expires {
-            out.put_i64(expires.0);
+        let mut out = Vec::with_capacity(48 + metadata.len());
+        match (self.expires, topic_id) {
+            (Some(expires), _) => {
+                out.put_i16(1);
+                out.put_i64(self.offset);
+                put_text(&mut out, metadata);
+                out.put_i64(self.at.0);
+                out.put_i64(expires.0);
+            }
+            (None, None) => {
+                out.put_i16(3);
+                out.put_i64(self.offset);
+                out.put_i32(self.leader_epoch);
+                put_text(&mut out, metadata);
+                out.put_i64(self.at.0);
+            }
+            (None, Some(id)) => {
+                out.put_i16(4);
+                out.put_i64(self.offset);
+                out.put_i32(self.leader_epoch);
+                put_compact(&mut out, metadata.as_bytes());
+                out.put_i64(self.at.0);
+                // The number of tagged fields.
+                out.put_u8(1);
+                put_tag(&mut out, TOPIC_ID_TAG, id.as_bytes());
+            }
         }
         out.into()
     }
 
-    fn decode(value: &[u8]) -> Option<Self> {
-        let mut at = Reader::new(value);
+    fn decode(at: &mut Reader<'_>) -> Option<Self> {
         let version = at.i16()?;
         at.flexible = version >= 4;
         let offset = at.i64()?;

@@ -48,16 +48,29 @@ fn an_offset_is_written_as_kafka_writes_it() {
 }
 
 #[test]
+fn an_offset_with_its_topic_id_is_of_version_4() {
+    let id = Uuid::from_bytes(*b"0123456789abcdef");
+
+    let bytes = committed().encode(Some(id));
+
+    let fields = b"\0\x04\0\0\0\0\0\0\0\x2a\0\0\0\x07\x02m\0\0\0\0\0\0\x03\xe8";
+    assert_eq!(bytes, [&fields[..], b"\x01\0\x100123456789abcdef"].concat());
+    let read = Committed::decode(&mut Reader::new(&bytes));
+    assert_eq!((read, topic_id_in(&bytes)), (Some(committed()), Some(id)));
+    assert_eq!(topic_id_in(&committed().encode(None)), None);
+}
+
+#[test]
 fn an_offset_with_its_own_expiry_is_of_version_1_and_has_no_epoch() {
     let value = Committed {
         expires: Some(WallMs(9)),
         ..committed()
     };
 
-    let bytes = value.encode();
+    let bytes = value.encode(Some(Uuid::max()));
 
     assert_eq!(&bytes[..2], b"\0\x01");
-    let read = Committed::decode(&bytes).expect("readable");
+    let read = Committed::decode(&mut Reader::new(&bytes)).expect("readable");
     assert_eq!((read.expires, read.leader_epoch), (Some(WallMs(9)), -1));
 }
 
@@ -81,7 +94,8 @@ fn a_group_and_tombstones_come_back_as_they_were_written() {
 fn versions_of_other_kafkas_are_read() {
     // OffsetCommitValue 4: flexible.
     let flexible = b"\0\x04\0\0\0\0\0\0\0\x2a\0\0\0\x07\x02m\0\0\0\0\0\0\x03\xe8\0";
-    assert_eq!(Committed::decode(flexible), Some(committed()));
+    let read = Committed::decode(&mut Reader::new(flexible));
+    assert_eq!((read, topic_id_in(flexible)), (Some(committed()), None));
     // GroupMetadataValue 0: no rebalance time-out, no time, no instance.
     let old = b"\0\0\0\x01c\0\0\0\x02\0\x01r\0\x01a\0\0\0\x01\
         \0\x01a\0\x01i\0\x01h\0\0\0\x0a\0\0\0\0\0\0\0\x01z";

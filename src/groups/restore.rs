@@ -1,13 +1,15 @@
 //! How groups come back after a start: from the records of their partition.
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use super::ask::GroupId;
 use super::context::{After, Effects};
 use super::coordinator::{Groups, Shelf};
 use super::group::Group;
 use super::member::Member;
-use super::records::{Change, GroupRecord, MemberRecord};
+use super::offset_store::StoredOffset;
+use super::records::{Change, GroupRecord, MemberRecord, topic_id_in};
 use super::state::{State, Unsynced};
 use super::story::Why;
 use crate::base::Now;
@@ -28,9 +30,10 @@ impl Groups {
         holder: Option<i64>,
         now: Now,
     ) -> bool {
-        let Some(change) = Change::decode(key, value) else {
+        let Some(change) = Change::decode(key, value.clone()) else {
             return false;
         };
+        let topic_id = change.committed_topic().and_then(|_| topic_id_in(&value?));
         let id = change.group().clone();
         if let (Some(holder), Change::Offset { place, value, .. }) = (holder, &change)
             && value.is_some()
@@ -39,7 +42,7 @@ impl Groups {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.offsets.began(place, &mut self.usage);
             }
-            self.hold(partition, holder, change);
+            self.hold(partition, holder, change, topic_id);
             return true;
         }
         match change {
@@ -49,6 +52,7 @@ impl Groups {
                 }
                 if let Some(group) = self.groups.get_mut(&id) {
                     group.offsets.began(&place, &mut self.usage);
+                    let value = value.map(|it| StoredOffset::new(it, topic_id));
                     group.offsets.ended(&place, Some(value), &mut self.usage);
                 }
             }
@@ -96,7 +100,13 @@ impl Groups {
     }
 
     /// An offset is durable that counts once its holder has decided so.
-    pub(super) fn hold(&mut self, partition: u32, holder: i64, change: Change) {
+    pub(super) fn hold(
+        &mut self,
+        partition: u32,
+        holder: i64,
+        change: Change,
+        topic_id: Option<Uuid>,
+    ) {
         let Change::Offset {
             group: id,
             place,
@@ -106,6 +116,8 @@ impl Groups {
             return;
         };
         if let Some(group) = self.groups.get_mut(&id) {
+            let value = StoredOffset::new(value, topic_id);
+            group.has_had_offsets = true;
             group.offsets.hold(holder, place, value, &mut self.usage);
             self.held.entry((partition, holder)).or_default().insert(id);
         }
@@ -200,6 +212,9 @@ impl Groups {
             }
             let mut gone = group.offsets.places();
             gone.retain(|(topic, _)| !is_topic(topic));
+            let settled = group.offsets.settled();
+            let former = settled.filter(|(place, it)| it.is_of_former_topic(&place.0, cx.topics));
+            gone.extend(former.map(|(place, _)| place));
             group.give_up(gone, Vec::new(), After::Nothing, &mut cx);
         }
     }

@@ -75,6 +75,7 @@ fn an_offset_that_was_deleted_does_not_come_back_with_an_earlier_transaction() {
     world.groups.decide(PARTITION, PRODUCER, true);
 
     assert_eq!(seen(&mut world), (-1, false));
+    world.check_expiry();
     assert_eq!(world.groups.memory_bytes(), 0);
 }
 
@@ -96,7 +97,6 @@ fn deleting_the_group_the_offset_or_the_topic_drops_a_pending_offset_at_once() {
         world.flush();
 
         assert_eq!(seen(&mut world), (-1, false));
-        assert_eq!(world.groups.memory_bytes(), 0);
         let mut loaded = World::new();
         for record in &world.log {
             let (value, now) = (record.value.clone(), loaded.now);
@@ -104,6 +104,8 @@ fn deleting_the_group_the_offset_or_the_topic_drops_a_pending_offset_at_once() {
             (loaded.groups).replay(PARTITION, &record.key, value, holder, now);
         }
         assert_eq!(seen(&mut loaded), (-1, false));
+        world.check_expiry();
+        assert_eq!(world.groups.memory_bytes(), 0);
         world.ask(hold(43));
         assert_eq!(seen(&mut world), (-1, true), "a later one is pending");
         world.groups.decide(PARTITION, PRODUCER, true);
@@ -128,13 +130,14 @@ fn an_offset_does_not_expire_while_a_newer_one_awaits_its_decision() {
 }
 
 #[test]
-fn a_group_that_has_nothing_but_what_was_aborted_is_gone() {
+fn a_group_that_has_nothing_but_what_was_aborted_expires() {
     let mut world = World::new();
     world.ask(hold(42));
     assert!(world.groups.memory_bytes() > 0);
 
     world.groups.decide(PARTITION, PRODUCER, false);
 
+    world.check_expiry();
     assert_eq!(world.groups.memory_bytes(), 0);
 }
 
@@ -172,5 +175,6 @@ fn offsets_that_await_a_decision_count_as_memory_and_are_refused_when_it_is_full
 
     assert_eq!(refused, Some(GroupError::CommitTooLarge));
     (0..100).for_each(|producer| world.groups.decide(PARTITION, producer, false));
+    world.check_expiry();
     assert_eq!(world.groups.memory_bytes(), 0);
 }

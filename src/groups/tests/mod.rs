@@ -127,6 +127,15 @@ impl World {
         self.set_time(until);
     }
 
+    /// Lets the periodic check for expired offsets run.
+    fn check_expiry(&mut self) {
+        for _ in 0..2 {
+            self.set_time(self.now.ticks + Span::seconds(601));
+            self.act(|groups, now, out| groups.tick(now.wall, now, out));
+            self.flush();
+        }
+    }
+
     fn set_time(&mut self, ticks: Ticks) {
         let passed = ticks.since(self.now.ticks).0 / 1_000_000;
         self.now.wall.0 += passed as i64;

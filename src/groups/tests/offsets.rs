@@ -118,18 +118,10 @@ fn offsets_expire_seven_days_after_the_group_became_empty_and_never_while_it_is_
     let mut world = World::new();
     let members = world.stable(1);
     assert_eq!(world.commit(&members[0], 1, 6), Ok(()));
-    let look = |world: &mut World| {
-        for _ in 0..2 {
-            let until = world.now.ticks + Span::seconds(601);
-            world.set_time(until);
-            world.act(|groups, now, out| groups.tick(now.wall, now, out));
-            world.flush();
-        }
-    };
     // A long life of heartbeats, of which only the clocks take notice.
     let later = world.now.ticks + Span::millis(8 * DAY_MS);
     world.set_time(later);
-    look(&mut world);
+    world.check_expiry();
     assert_eq!(world.fetched().len(), 1, "expired though subscribed");
 
     assert_eq!(
@@ -137,10 +129,10 @@ fn offsets_expire_seven_days_after_the_group_became_empty_and_never_while_it_is_
         Answer::Left(Ok(vec![Ok(())]))
     );
     world.pass_ms(7 * DAY_MS - 3_600_000);
-    look(&mut world);
+    world.check_expiry();
     assert_eq!(world.fetched().len(), 1, "expired too early");
     world.pass_ms(3_600_000);
-    look(&mut world);
+    world.check_expiry();
 
     assert_eq!(world.fetched(), []);
     assert_eq!(world.state(), "gone");
@@ -230,4 +222,45 @@ fn a_deleted_group_begins_anew_though_somebody_was_invited_to_it() {
     let name = world.rejoin(&invited.member);
     world.pass_ms(8_000);
     assert_eq!(world.joined(name).generation, 1);
+}
+
+#[test]
+fn a_group_outlives_its_last_offset_until_it_is_deleted_or_expires() {
+    for expires in [false, true] {
+        let mut world = World::new();
+        keep(&mut world, 1);
+
+        world.act(|groups, now, out| groups.topic_deleted("t", now, out));
+        world.flush();
+
+        assert_eq!((world.state(), world.fetched().len()), ("Empty", 0));
+        match expires {
+            true => world.check_expiry(),
+            false => assert_eq!(world.ask(delete()), Answer::Deleted(Ok(()))),
+        }
+        assert_eq!(world.state(), "gone");
+    }
+}
+
+#[test]
+fn a_new_topic_inherits_no_offset_whose_tombstone_was_not_written() {
+    let create = |world: &mut World, id| {
+        let id = uuid::Uuid::from_u128(id);
+        world.groups.topics.put(&"t".into(), id, 1);
+    };
+    let mut world = World::new();
+    create(&mut world, 1);
+    keep(&mut world, 1);
+    world = world.restart();
+    assert_eq!(world.fetched().len(), 1);
+
+    world.act(|groups, now, out| groups.topic_deleted("t", now, out));
+    world.settle(Err(GroupError::NotAvailable));
+    create(&mut world, 2);
+
+    assert_eq!(world.fetched(), []);
+    world = world.restart();
+    assert_eq!(world.fetched(), []);
+    let last = world.log.last().expect("there are records");
+    assert_eq!(last.value, None, "the new coordinator writes the tombstone");
 }

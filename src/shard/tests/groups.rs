@@ -378,8 +378,10 @@ fn unknown_topics_and_deleted_ones_have_no_offsets() {
 
     assert_eq!(fetch(&mut broker, socket, "g", "t"), -1);
     let shown = describe(&mut broker, socket, "g", 6);
+    assert_eq!(shown.group_state.as_str(), "Empty");
+    let shown = describe(&mut broker, socket, "h", 6);
     assert_eq!(shown.error_code, ErrorCode::GroupIdNotFound.code());
-    assert_eq!(shown.error_message.as_deref(), Some("Group 'g' not found."));
+    assert_eq!(shown.error_message.as_deref(), Some("Group 'h' not found."));
 }
 
 #[test]

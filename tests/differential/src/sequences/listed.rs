@@ -16,25 +16,6 @@ pub struct Listed {
 
 pub const LISTED: &[Listed] = &[
     Listed {
-        step: "Transactions Delete*",
-        errors: ["0", "69"],
-        seed: 27,
-        why: "a group that never had members is gone with its last offset; Kafka keeps it until \
-              the next check for expired offsets",
-    },
-    Listed {
-        step: "Streams Commit(*)",
-        errors: ["{25}", "{22}"],
-        seed: 1134,
-        why: "for the same reason a former member's transactional commit finds no group",
-    },
-    Listed {
-        step: "Streams Commit(*)",
-        errors: ["{25}", "{69}"],
-        seed: 1486,
-        why: "for the same reason a former member's commit finds no group",
-    },
-    Listed {
         step: "Share Member(LateHeartbeat(*))",
         errors: ["69", "25"],
         seed: 32,
@@ -51,7 +32,7 @@ pub const LISTED: &[Listed] = &[
 /// The index of the entry that covers a mismatch in this step.
 pub fn find(step: &str, found: &Mismatch) -> Option<usize> {
     let errors = [found.kafka.as_str(), found.ours.as_str()];
-    let is_error = ["error", "after leaving"].contains(&found.name.as_str());
+    let is_error = found.name == "error";
     let covers = |it: &Listed| is_error && it.errors == errors && fits(it.step, step);
     LISTED.iter().position(covers)
 }

@@ -38,8 +38,11 @@ use heartbeats::Protocol;
 use listed::LISTED;
 use outcome::{Mismatch, Outcome, mismatches};
 
-/// A run without flags plays these seeds, and those of the listed differences.
+/// A run without flags plays these seeds, the kept ones, and those of the listed differences.
 const DEFAULT_SEEDS: Range<u64> = 0..28;
+
+/// Later seeds that have found a fault.
+const KEPT_SEEDS: [u64; 3] = [1028, 1134, 1486];
 
 /// How many seeds are played at once, so that their waiting overlaps.
 const CONCURRENCY: usize = 12;
@@ -69,7 +72,9 @@ pub struct Sequences {
 }
 
 pub fn default_seeds() -> Vec<u64> {
-    let seeds = DEFAULT_SEEDS.chain(LISTED.iter().map(|it| it.seed));
+    let seeds = DEFAULT_SEEDS
+        .chain(KEPT_SEEDS)
+        .chain(LISTED.iter().map(|it| it.seed));
     Vec::from_iter(seeds.collect::<BTreeSet<_>>())
 }
 

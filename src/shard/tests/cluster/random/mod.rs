@@ -7,13 +7,14 @@
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
-//! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`, `admin` and
-//! `unclean`. `faults` and `outage` break things. `run` puts them together, and `checks` ends each
-//! run.
+//! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
+//! `deleted_offsets`, `admin` and `unclean`. `faults` and `outage` break things. `run` puts them
+//! together, and `checks` ends each run.
 
 mod admin;
 mod checks;
 mod consumer;
+mod deleted_offsets;
 mod faults;
 mod flushed;
 mod groups;
@@ -36,7 +37,7 @@ use run::run;
 /// Seeds that have found a fault. They run with any number of seeds from 0 on.
 const KEPT_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
-    30, 31, 32, 33, 1149, 1151, 1204, 2143, 2238, 3089, 3181, 3211,
+    30, 31, 32, 33, 1149, 1151, 1204, 2143, 2238, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;
@@ -55,6 +56,7 @@ const EVENTS: &[&str] = &[
     "admin: topic minimum changed",
     "admin: unclean election",
     "check: acknowledged record is flushed",
+    "check: offset of a deleted topic",
     "check: offset of a transaction",
     "check: status against writes",
     "cluster: 1 node",

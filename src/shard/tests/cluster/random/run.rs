@@ -8,6 +8,7 @@ use super::super::clients::Committer;
 use super::super::owners::Owners;
 use super::admin::{Admin, FIRST_TOPIC, draw_topic};
 use super::consumer::Consumer;
+use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::ledger::PartitionId;
@@ -43,6 +44,7 @@ pub struct Groups {
     pub classic: ClassicMember,
     pub streams: StreamsMember,
     pub share: ShareMember,
+    deleted_offsets: DeletedOffsets,
 }
 
 pub struct Run {
@@ -217,6 +219,7 @@ impl Run {
             classic: ClassicMember::new(sim),
             streams: StreamsMember::new(sim),
             share: ShareMember::new(sim, PartitionId { topic, index: 0 }),
+            deleted_offsets: DeletedOffsets::new(sim),
         });
         self.is_writing = true;
         Some(())
@@ -318,6 +321,7 @@ impl Run {
             groups.classic.step(sim);
             groups.streams.step(sim);
             groups.share.step(sim);
+            groups.deleted_offsets.step(sim);
         }
     }
 }
