@@ -290,6 +290,13 @@ impl Metadata {
         self.members.sets.values()
     }
 
+    /// The replica sets that have a partition. Most sets are only prepared for later topics.
+    pub fn sets_with_partitions(&self) -> impl Iterator<Item = &Arc<ReplicaSet>> + '_ {
+        self.set_loads
+            .keys()
+            .filter_map(|id| self.members.sets.get(id))
+    }
+
     /// The node that has all partitions without a replica set.
     pub fn founder(&self) -> Option<NodeId> {
         self.founder

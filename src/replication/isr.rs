@@ -119,7 +119,10 @@ impl Replicator {
 
     fn check_follower(&mut self, led: &mut LeaderState, node: NodeId, now: Ticks) {
         let (set, epoch, group) = (led.set.id, led.set.epoch, led.committed);
-        if is_live(&self.links, node, set) {
+        let is_live = is_live(&self.links, node, set);
+        let is_available = self.live.contains(&node) && !self.leaving.contains(&node);
+        led.track_rejoining(node, is_live && is_available, now);
+        if is_live {
             led.unready.remove(&node);
             if led.told.insert(node, group) != Some(group) {
                 self.out

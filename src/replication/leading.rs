@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::rejoining::Rejoining;
 use super::replicator::IsrChange;
 use super::throttle::Window;
 use crate::base::limits::FOLLOWER_TIMEOUT;
@@ -24,6 +25,8 @@ pub struct LeaderState {
     pub told: BTreeMap<NodeId, Sequence>,
     /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
     pub entering: BTreeSet<NodeId>,
+    /// Followers outside the ISR that have finished their catch-up.
+    pub rejoining: BTreeMap<NodeId, Rejoining>,
     /// Replicas that were found to lack committed records. They are to lose their place in the ISR
     /// and among the eligible leaders, as soon as no other proposal is pending.
     pub incomplete: BTreeSet<NodeId>,
@@ -49,6 +52,7 @@ impl LeaderState {
             committed: Sequence(0),
             told: BTreeMap::new(),
             entering: BTreeSet::new(),
+            rejoining: BTreeMap::new(),
             unready: BTreeMap::new(),
             asked: None,
             is_refused: false,
@@ -83,6 +87,19 @@ impl LeaderState {
         })
     }
 
+    /// Called at each tick for each follower. `may_join`: it is alive, and is sent every new entry.
+    pub fn track_rejoining(&mut self, node: NodeId, may_join: bool, now: Ticks) {
+        let is_outside = !self.set.is_in_sync(node) && !self.entering.contains(&node);
+        match self.reached.get(&node).filter(|_| may_join && is_outside) {
+            Some(reached) => {
+                let new = Rejoining::new(self.committed, now);
+                let state = self.rejoining.entry(node).or_insert(new);
+                state.tick(*reached, self.committed, now);
+            }
+            None => _ = self.rejoining.remove(&node),
+        }
+    }
+
     /// How soon a follower needs what it lacks of this set.
     pub fn need_of(&self, node: NodeId) -> Need {
         if self.set.is_in_sync(node) || self.entering.contains(&node) {
@@ -106,7 +123,9 @@ impl LeaderState {
             self.committed
         );
         let own = self.set.leader;
+        let awaited = self.rejoining.iter().filter(|(_, it)| it.is_awaited());
         let others = self.set.in_sync.iter().chain(&self.entering);
+        let others = others.chain(awaited.map(|(node, _)| node));
         let others = others.filter(|node| Some(**node) != own);
         let reached = others.map(|node| self.reached.get(node).copied().unwrap_or_default());
         let all = reached.min().unwrap_or(flushed).min(flushed);

@@ -36,6 +36,7 @@ mod isr;
 mod leading;
 mod link_delay;
 mod readings;
+mod rejoining;
 mod repair;
 mod resting;
 mod sending;

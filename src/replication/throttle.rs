@@ -111,7 +111,7 @@ impl Throttle {
     /// Divides each node's rate evenly among the shards that have catch-up to send.
     pub fn on_metadata(&mut self, metadata: &Metadata, own: NodeId) {
         let mut transfers = BTreeSet::<(NodeId, NodeId, ShardId)>::new();
-        for set in metadata.sets().filter(|set| metadata.set_load(set.id) > 0) {
+        for set in metadata.sets_with_partitions() {
             let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_there(**node);
             for follower in set.nodes.iter().filter(is_behind) {
                 transfers.extend(set.leader.map(|leader| (*follower, leader, set.shard)));

@@ -5,8 +5,9 @@ use super::{Cluster, NODES};
 use crate::base::scale::scale_down;
 use crate::base::{NodeId, Span};
 use crate::replication::{FOLLOWER_RATE, LEADER_RATE};
+use crate::runtime::sim::LinkSpeed;
 use crate::shard::tests::configs::{self, SET, edit_of};
-use crate::shard::tests::{creation, fetch_of, name, values_in};
+use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, values_in};
 use crate::wire::ErrorCode;
 use crate::wire::messages::DeleteRecordsRequest;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
@@ -141,4 +142,31 @@ fn a_follower_catches_up_at_the_throttled_rate() {
             "{key}: {time:?}"
         );
     }
+}
+
+/// The other follower moves the high watermark on before the distant one has confirmed it.
+#[test]
+fn a_distant_follower_rejoins_the_isr_while_producers_never_pause() {
+    let (mut cluster, leader) = with_topic(807);
+    let distant = (leader + 1) % NODES;
+    cluster.kill(distant);
+    let speed = LinkSpeed {
+        delay: Span::millis(20),
+        ..LinkSpeed::default()
+    };
+    cluster.net.set_link(leader, distant, speed);
+    cluster.produce("without it");
+    let socket = cluster.net.world(leader).connect().expect("it is up");
+    let place = cluster.place(TOPIC, 0).set.expect("it is replicated");
+
+    cluster.boot(distant);
+    let has_rejoined = (0..1_000).any(|_| {
+        let request = produce_of(TOPIC, 0, 0, batch_of(b"more"));
+        cluster.ask_on((leader, socket), &request, 9);
+        cluster.pass(Span::millis(4));
+        let set = cluster.metadata(leader).and_then(|it| it.set(place));
+        set.is_some_and(|set| set.is_whole())
+    });
+
+    assert!(has_rejoined, "still outside the ISR after four seconds");
 }
