@@ -384,10 +384,19 @@ impl Peers {
         }
     }
 
-    /// This node has lost a part of the metadata: the others are to take it in again.
+    /// This node has lost a part of the metadata, and the controller must admit it again. Nodes
+    /// learn that from the handshake, and any may become the controller, so all links are closed.
     pub fn forget_cluster(&mut self) {
         self.cluster = String::new();
         self.has_quorum = false;
+        let has_greeted =
+            |stage: &Stage| !matches!(stage, Stage::Accepted | Stage::Migrating { .. });
+        let greeted = self
+            .connections
+            .iter()
+            .filter(|it| has_greeted(&it.1.stage));
+        let greeted: Vec<ConnectionId> = greeted.map(|(id, _)| *id).collect();
+        greeted.into_iter().for_each(|id| self.end(id));
     }
 
     /// The node has the cluster's metadata now.

@@ -118,6 +118,42 @@ fn a_disk_that_was_put_back_decides_nothing_after_all_nodes_lost_their_power() {
     }
 }
 
+/// Only the controller's heartbeat shows the loss. If no other node heard of it, the next
+/// controller would go on counting the node as a voter, and would never admit it again.
+#[test]
+fn a_node_that_finds_its_metadata_rolled_back_tells_all_other_nodes() {
+    let (mut cluster, _) = with_topic(63);
+    let machine = cluster.net.world(0).machine(ShardId::ZERO);
+    let controller = machine.and_then(|it| it.metadata.quorum.leader);
+    let controller = usize::from(controller.expect("there is one").0);
+    let (victim, other) = ((controller + 1) % NODES, (controller + 2) % NODES);
+    let former = cluster.disk_now(victim);
+    cluster.create_topic(controller, "later", 1);
+    cluster.pass(Span::seconds(1));
+    cluster.kill(victim);
+    *cluster.net.world(victim).disk(ShardId::ZERO) = former;
+    let sees_metadata = |cluster: &mut Cluster| {
+        let machine = cluster.net.world(other).machine(ShardId::ZERO);
+        let peers = &machine?.nodes.as_ref()?.peers;
+        let contact = peers.contact(NodeId(victim as u16))?;
+        contact.link.map(|_| contact.has_quorum)
+    };
+    cluster.until("the link ends", |it| sees_metadata(it).is_none());
+    cluster.net.cut(victim, controller);
+    cluster.boot(victim);
+    cluster.until("the link is back", |it| sees_metadata(it) == Some(true));
+
+    // The controller cannot get a majority for taking the vote away.
+    cluster.net.cut_one_way(other, controller);
+    cluster.net.mend(victim, controller);
+
+    cluster.until("it has heard", |it| sees_metadata(it) == Some(false));
+    cluster.kill(controller);
+    cluster.net.heal();
+    cluster.boot(controller);
+    cluster.until_whole();
+}
+
 /// Their numbers for epochs and partitions fall back, and the third disk has used those that come
 /// next. It stays apart, and loses nothing before somebody decides so.
 #[test]
