@@ -306,7 +306,12 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.known(id)?);
         let from = topic.partition_count();
-        topic.runs.push(self.new_run(from, total, placement)?);
+        let run = self.new_run(from, total, placement)?;
+        let mut sets = run.sets.iter().filter_map(|id| self.set(*id));
+        if sets.any(|set| set.kind != topic.with_own_minimum(&set.kind, set.nodes.len())) {
+            return Err(Refusal::Outdated);
+        }
+        topic.runs.push(run);
         Ok(ChangeKind::Topic {
             topic: Arc::new(topic),
             what: TopicChange::Grown { from },

@@ -1,4 +1,4 @@
-//! The brokers' `min.insync.replicas`, which holds for every topic without a value of its own.
+//! `min.insync.replicas`: a topic's own value, and the brokers', which holds for all other topics.
 //!
 //! The minimum is a property of a replica set. When the brokers' value changes, the controller
 //! moves the partitions of existing topics to sets with the new minimum, topic by topic.
@@ -12,12 +12,25 @@ use super::change::ChangeKind;
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::replicas::{MINIMUM, ReplicaSet, SetId};
+use super::replicas::{MINIMUM, ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_LEVEL;
 use super::topic::Topic;
 
 /// Topics that move at a time. The rest follows once these changes are applied.
 const TOPICS_MOVED_MAX: usize = 64;
+
+impl Topic {
+    /// `kind` with this topic's own minimum, if it has one. The node that proposes a command names
+    /// the kind, and may not have known the newest config.
+    pub(super) fn with_own_minimum(&self, kind: &SetKind, replicas: usize) -> SetKind {
+        let own = self.overrides.get(MINIMUM);
+        let own: Option<usize> = own.and_then(|own| own.trim().parse().ok());
+        SetKind {
+            min_in_sync: own.map_or(kind.min_in_sync, |own| own.min(replicas).max(1) as u16),
+            ..kind.clone()
+        }
+    }
+}
 
 impl Metadata {
     /// Returns commands for topics whose sets do not have the brokers' minimum. `configured` is the

@@ -35,7 +35,7 @@ impl Metadata {
             let before = self.holders(place).ok_or(Refusal::Outdated)?;
             if before.nodes != *nodes {
                 self.check_addition(&before, nodes)?;
-                let wanted = widened(before, nodes, kind);
+                let wanted = widened(before, nodes, &topic.with_own_minimum(kind, nodes.len()));
                 place.set = Some(self.set_like(wanted, &mut sets));
             }
             places.push(place);

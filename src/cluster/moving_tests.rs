@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::ShardId;
-use crate::cluster::{Command, Findings, NodeFacts, Placement};
+use crate::cluster::{Command, Findings, MINIMUM, NodeFacts, Placement, Replicas};
 use crate::log::Overrides;
 
 const A: NodeId = NodeId(1);
@@ -173,4 +173,37 @@ fn replicas_are_not_taken_away_and_older_nodes_are_waited_for() {
     let mut older = metadata(MOVING_LEVEL - 1);
     let refused = add(&mut older, "t", 0, &[&[A, B]]);
     assert!(matches!(refused, Err(Refusal::NotPossible { .. })));
+}
+
+/// A paused node proposes what it was asked before the topic's minimum changed.
+#[test]
+fn a_late_command_does_not_bring_back_the_former_minimum() {
+    let mut known = metadata(MOVING_LEVEL);
+    let id = known.topic("t").expect("it is there").id;
+    let (replicas, kind) = (Replicas::Factor(3), KIND);
+    let prepare = Command::PrepareSets {
+        replicas: replicas.clone(),
+        kind: kind.clone(),
+    };
+    let alter = Command::AlterConfig {
+        id,
+        configs: Overrides::from([(MINIMUM.to_owned(), "3".to_owned())]),
+        minimum: None,
+    };
+    for command in [prepare, alter] {
+        known.apply(&command).expect("it is possible");
+    }
+
+    let grown = known.apply(&Command::CreatePartitions {
+        id,
+        total: 8,
+        placement: Placement::Replicated { replicas, kind },
+    });
+    add(&mut known, "t", 0, &[&[A, B, C]]).expect("it is possible");
+
+    assert_eq!(grown.map(drop), Err(Refusal::Outdated));
+    assert_eq!(
+        set_of(&known, "t", 0).map(|it| it.kind.min_in_sync),
+        Some(3)
+    );
 }
