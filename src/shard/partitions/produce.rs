@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use crate::base::limits::PRODUCE_BYTES_PER_TURN_MAX;
 use crate::base::{Now, ShardId, Span, Ticks, is_planted};
 use crate::journal::JournalError;
-use crate::log::{AckToken, Append, Appended, FirstSequence, LogError, Offset, RecordCheck};
+use crate::log::{
+    AckToken, Append, Appended, FirstSequence, LeaderEpoch, LogError, Offset, RecordCheck,
+};
 use crate::runtime::ConnectionId;
 use crate::shard::message::{AckWait, Outbox, ProducePart};
 use crate::shard::timers::Token;
@@ -31,6 +33,9 @@ pub struct PendingProduce {
     pub(super) origin: Origin,
     pub(super) parts: VecDeque<ProducePart>,
     wait: AckWait,
+    /// For a coordinator's write: the leader epoch in which it arrived. It may wait here until this
+    /// node leads again, and the coordinator that is loaded then would not know of it.
+    leader_epoch: Option<LeaderEpoch>,
     /// The check of the first batch's records, if one turn was not enough for it.
     pub(super) check: Option<Box<RecordCheck>>,
 }
@@ -53,11 +58,16 @@ impl Owner {
         turn: &mut Turn,
     ) {
         let latest = wait.until().unwrap_or(Ticks::MAX);
+        let leader_epoch = match (origin.1, &parts[..]) {
+            (None, [own]) => self.partitions.leader_epoch(own.stream),
+            _ => None,
+        };
         let pending = PendingProduce {
             reply: self.acks.open((origin.0, token), parts.len(), latest),
             origin,
             parts: parts.into(),
             wait,
+            leader_epoch,
             check: None,
         };
         if self.failed {
@@ -308,7 +318,7 @@ impl Owner {
     }
 
     /// Why a replicated partition takes nothing of a client now. What the broker itself writes is
-    /// appended all the same, and waits: a coordinator would only write it again.
+    /// appended all the same within its leader epoch: a coordinator would only write it again.
     fn hindrance(
         &self,
         pending: &PendingProduce,
@@ -316,6 +326,10 @@ impl Owner {
         now: Ticks,
     ) -> Option<LogError> {
         let (partitions, is_client) = (&self.partitions, pending.origin.1.is_some());
+        let epoch = pending.leader_epoch;
+        if epoch.is_some() && epoch != partitions.leader_epoch(part.stream) {
+            return Some(LogError::NotLeader);
+        }
         let has_slept = now < self.doubts_until && !is_planted("old producer state judges");
         let is_in_doubt = self.is_cut_off || has_slept;
         if is_client && is_in_doubt && partitions.is_shared(part.stream) {
