@@ -10,6 +10,7 @@ Partitions are assigned by hand: no group takes part.
 """
 
 import os
+import re
 import sys
 import time
 import traceback
@@ -268,6 +269,30 @@ def every_shard_is_a_broker_behind_one_port():
     assert {it.leader for it in partitions} == metadata.brokers.keys(), partitions
 
 
+class BrokerCounts(list):
+    """A logger that keeps the number of brokers in each Metadata response."""
+
+    def log(self, _level, text, *words):
+        self.extend(map(int, re.findall(r": (\d+) brokers, ", text % words)))
+
+
+def the_list_of_brokers_never_shrinks():
+    # librdkafka fails the requests to a broker that a later response lacks.
+    for reads in False, True:
+        counts = BrokerCounts()
+        consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "logger": counts,
+                             "enable.auto.commit": False, "debug": "metadata"})
+        if reads:
+            consumer.assign([TopicPartition(topic, 0, OFFSET_END)])
+        for asked in [None, topic] * 3:
+            consumer.list_topics(asked, timeout=DEADLINE_S)
+            for partition in range(PARTITIONS):
+                consumer.get_watermark_offsets(TopicPartition(topic, partition), DEADLINE_S)
+            consumer.poll(0.05)
+        consumer.close()
+        assert len(counts) >= 6 and counts == sorted(counts), counts
+
+
 def both_cores_took_part():
     # Last, for `golden/record.sh` records the other checks against Apache Kafka: one broker.
     nodes = seen_by_a_producer().brokers
@@ -322,6 +347,7 @@ CHECKS = [
     every_acks_is_kept,
     a_waiting_consumer_is_woken,
     every_shard_is_a_broker_behind_one_port,
+    the_list_of_brokers_never_shrinks,
     configs_partitions_and_records_are_administered,
     a_deleted_topic_is_gone,
     both_cores_took_part,

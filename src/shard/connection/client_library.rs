@@ -50,8 +50,8 @@ pub enum Subject {
 pub enum Deed {
     #[default]
     None,
-    /// Consumers look for their coordinator first; administrators look before they ask it.
-    SeeksCoordinator,
+    /// It looks up a coordinator, an offset or a producer id, as clients of all kinds do.
+    LooksUp,
     Administers,
     /// It produces, fetches, or is a member of a group.
     Works,
@@ -156,12 +156,10 @@ impl Library {
             },
             (Self::Rdkafka { .. } | Self::Aiokafka, _) if deed == Deed::Works => Role::Worker,
             (Self::Rdkafka { .. }, Subject::Topics { may_create: true }) => Role::Worker,
-            // Its consumers name topics as administrators do, but look for their coordinator first.
-            (Self::Rdkafka { .. }, Subject::AllTopics | Subject::Topics { .. })
-                if deed == Deed::SeeksCoordinator =>
-            {
-                Role::Worker
-            }
+            // It asks for the brokers on every new connection, unless it reads or writes a topic.
+            // A client without topics must not see the shards on any connection: the next one could
+            // not be told from an administrator's, and its list of brokers would shrink.
+            (Self::Rdkafka { .. }, _) if deed != Deed::None && !has_listed => Role::Worker,
             // Its administrators ask for all topics first.
             (Self::Aiokafka, Subject::Topics { .. }) if !has_listed => Role::Worker,
             (Self::Rdkafka { .. } | Self::Aiokafka, _) => Role::Unclear,
@@ -210,7 +208,10 @@ impl Deed {
             | ApiKey::DescribeConfigs
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs => Self::Administers,
-            ApiKey::FindCoordinator => Self::SeeksCoordinator,
+            ApiKey::FindCoordinator
+            | ApiKey::ListOffsets
+            | ApiKey::OffsetForLeaderEpoch
+            | ApiKey::InitProducerId => Self::LooksUp,
             _ => Self::None,
         }
     }

@@ -37,7 +37,7 @@ fn java_producers_and_consumers_see_the_shards_and_its_administrators_the_node()
 }
 
 #[test]
-fn rdkafkas_consumers_ask_as_administrators_do_but_look_for_their_group() {
+fn librdkafka_sees_the_shards_only_if_it_reads_or_writes_a_topic() {
     let mut producer = view(Layout::Auto, RDKAFKA, "rdkafka");
     let mut member = view(Layout::Auto, RDKAFKA, "rdkafka");
     let mut admin = view(Layout::Auto, RDKAFKA, "rdkafka");
@@ -48,6 +48,9 @@ fn rdkafkas_consumers_ask_as_administrators_do_but_look_for_their_group() {
 
     assert_eq!(seen(&mut member, &[BROKERS]), [false]);
     member.note(Deed::of(ApiKey::FindCoordinator));
+    member.note(Deed::of(ApiKey::ListOffsets));
+    assert_eq!(seen(&mut member, &[NAMED, ALL]), [false, false]);
+    member.note(Deed::of(ApiKey::JoinGroup));
     assert_eq!(seen(&mut member, &[NAMED, ALL]), [true, true]);
 
     assert_eq!(seen(&mut admin, &[NAMED, BROKERS, ALL]), [false; 3]);
@@ -61,6 +64,15 @@ fn librdkafka_keeps_the_shards_that_it_was_shown() {
     let mut view = view(Layout::Auto, RDKAFKA, "");
 
     assert_eq!(seen(&mut view, &[WANTED, BROKERS, NAMED]), [true; 3]);
+}
+
+#[test]
+fn a_further_connection_of_librdkafkas_consumer_sees_the_shards_before_it_fetches() {
+    let mut view = view(Layout::Auto, RDKAFKA, "");
+
+    view.note(Deed::of(ApiKey::ListOffsets));
+
+    assert_eq!(seen(&mut view, &[ALL, NAMED, BROKERS]), [true; 3]);
 }
 
 #[test]

@@ -29,8 +29,9 @@ impl Workaround {
         let may_be_rdkafka = matches!(library, Library::Rdkafka { .. } | Library::Unknown);
         match self {
             Self::Disconnect | Self::DelayLeaders => may_be_rdkafka,
-            Self::OmitUninformedBrokers => !may_be_rdkafka,
-            Self::ResetOnClose => matches!(library, Library::Franz { .. }),
+            Self::OmitUninformedBrokers | Self::ResetOnClose => {
+                matches!(library, Library::Franz { .. })
+            }
         }
     }
 }
