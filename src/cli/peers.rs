@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use crate::admin::BrokerConfig;
 use crate::base::NodeId;
-use crate::cluster::ListenerAddress;
 use crate::runtime::real::Listeners;
 use crate::shard::{Addresses, ClusterConfig, Manifest, Peer};
 
@@ -349,18 +348,8 @@ fn is_loopback(host: &str) -> bool {
 impl Peers {
     /// What the shards are told.
     pub fn config(&self, addresses: &Addresses, manifest: &Manifest) -> ClusterConfig {
-        let listeners = addresses.listeners.iter().map(|listener| {
-            let at = listener.at.concrete_host();
-            let (host, port) = match &listener.advertised {
-                Some(told) => (told.host.to_string(), told.port),
-                None => (
-                    at.unwrap_or_else(|| self.list.own.host.clone()),
-                    listener.port,
-                ),
-            };
-            let name = listener.name.clone();
-            ListenerAddress { name, host, port }
-        });
+        let listeners = addresses.listeners.iter();
+        let listeners = listeners.map(|it| it.registration(&self.list.own.host));
         let journals = manifest.shards.iter().map(|place| place.incarnation);
         ClusterConfig {
             peers: self.list.peers.clone(),

@@ -13,7 +13,8 @@ use crate::base::{NodeId, Now, Seldom, ShardId, Span, Ticks};
 use crate::cluster::growth::Growth;
 use crate::cluster::quorum::Odd;
 use crate::cluster::{
-    Command, Findings, LEVEL, Metadata, NodeFacts, NodeState, Placement, QuorumLog, Refusal,
+    Command, Findings, LEVEL, ListenerAddress, Metadata, NodeFacts, NodeState, Placement,
+    QuorumLog, Refusal,
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::Journal;
@@ -195,7 +196,7 @@ impl Shard {
         let facts = Arc::new(NodeFacts {
             process: config.process,
             state: NodeState::Live,
-            listeners: config.listeners.clone(),
+            listeners: self.registered_listeners(config),
             peer: peer.map_or_else(String::new, |own| format!("{}:{}", own.host, own.port)),
             journals: config.journals.clone(),
             troubled: self.troubled_shards(),
@@ -208,6 +209,17 @@ impl Shard {
             facts,
             found: Findings::default(),
         }
+    }
+
+    /// The listeners as they are now. All but the first can be changed at runtime.
+    pub(super) fn registered_listeners(&self, config: &ClusterConfig) -> Vec<ListenerAddress> {
+        let own = config.peers.iter().find(|it| it.node == self.config.node);
+        let host = own.map_or("", |own| &own.host);
+        let first = config.listeners.first();
+        let all = self.clients.listeners.addresses.listeners.iter();
+        let others = all.filter(|it| first.is_none_or(|first| first.name != it.name));
+        let others = others.map(|it| it.registration(host));
+        first.cloned().into_iter().chain(others).collect()
     }
 
     /// The others gave this node up, as a link was cut, or as it did nothing for long. It lives.
@@ -329,7 +341,7 @@ impl Shard {
             self.find_quorum();
             self.tend_cluster();
             self.return_to_cluster();
-            self.say_troubled();
+            self.update_registration();
             self.tell_quorum();
             self.explain_wait();
             self.tell_unlisted();

@@ -121,7 +121,7 @@ impl Shard {
                 false => nodes.journals.troubled.remove(&shard),
             };
         }
-        self.say_troubled();
+        self.update_registration();
     }
 
     /// Shard 0: a shard of this node has looked at its disk.
@@ -150,22 +150,25 @@ impl Shard {
         all.copied().collect()
     }
 
-    /// Shard 0: says which shards are in trouble, until the cluster knows it, and what this version
-    /// understands.
-    pub(super) fn say_troubled(&mut self) {
+    /// Shard 0: registers this node again until the metadata has its troubled shards, its free
+    /// space, its listeners and the level of this version.
+    pub(super) fn update_registration(&mut self) {
         let now = self.turn.now.ticks;
         let told = (self.troubled_shards(), self.least_room());
+        let Some(config) = self.nodes.as_ref().map(|it| it.peers.config().clone()) else {
+            return;
+        };
         let known = self.metadata.known();
         let own = known.and_then(|known| known.member(self.config.node));
         let own = own.map(|own| {
             // An older node that decided did not take the level over.
             let is_told = (&own.troubled, own.room) == (&told.0, told.1) && own.level == LEVEL;
-            (own.process, own.state, is_told)
+            let has_listeners = own.listeners == self.registered_listeners(&config);
+            (own.process, own.state, is_told && has_listeners)
         });
         let Some(nodes) = &mut self.nodes else {
             return;
         };
-        let config = nodes.peers.config().clone();
         // One that is given up says it when it returns, and one that stops leads nothing.
         if own != Some((config.process, NodeState::Live, false)) {
             return;

@@ -5,6 +5,10 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use serde_json::Value;
+use thalweg::cli::client::Client;
+use thalweg::runtime::probe::free_ports;
+use thalweg::wire::StrBytes;
+use thalweg::wire::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use super::cluster::Nodes;
 use super::support::http::get;
@@ -119,6 +123,53 @@ fn check_config_scopes(nodes: &Nodes) {
         let described = config("describe --broker-id 3000");
         described.contains(" 86400000 ").then_some(())
     });
+}
+
+#[test]
+fn clients_of_a_listener_that_is_added_at_runtime_are_told_only_of_nodes_that_have_it() {
+    let nodes = Nodes::start("cluster-listeners");
+    nodes
+        .try_to("cluster status --wait 60s", "")
+        .expect("it forms");
+    let extra: Vec<SocketAddr> = free_ports(2).expect("two are free");
+
+    for (node, address) in extra.iter().enumerate() {
+        let (own, added) = (nodes.ports[0][node], address.port());
+        let words = format!(
+            "config set --broker-id {} listener.security.protocol.map=EXTRA:PLAINTEXT \
+             listeners=PLAINTEXT://127.0.0.1:{own},EXTRA://127.0.0.1:{added}",
+            node + 1
+        );
+        nodes.try_to(&words, "").expect("it is added");
+    }
+
+    let added: BTreeSet<i32> = extra.iter().map(|it| it.port().into()).collect();
+    let mut client = Client::connect(&format!("127.0.0.1:{}", extra[0].port())).expect("open");
+    nodes
+        .try_to("topic create t --partitions 3", "")
+        .expect("it is made");
+    let all_topics = MetadataRequest::default().with_topics(None);
+    wait_for(
+        "the two nodes with that listener, and no third leader",
+        || {
+            let (_, metadata) = client.call(&all_topics).ok()?;
+            let ports: BTreeSet<i32> = metadata.brokers.iter().map(|it| it.port).collect();
+            let partitions = metadata.topics.first()?.partitions.iter();
+            let leaders: BTreeSet<i32> = partitions.map(|it| it.leader_id.0).collect();
+            (ports == added && leaders == [-1, 1000, 2000].into()).then_some(())
+        },
+    );
+    let groups = (0..40).map(|it| StrBytes::from_string(format!("group-{it}")));
+    let request = FindCoordinatorRequest::default().with_coordinator_keys(groups.collect());
+    wait_for(
+        "coordinators on both nodes, and errors for the third's",
+        || {
+            let (_, found) = client.call(&request).ok()?;
+            let found = found.coordinators.iter().map(|it| (it.error_code, it.port));
+            let expected = added.iter().map(|port| (0, *port)).chain([(15, -1)]);
+            (BTreeSet::from_iter(found) == expected.collect()).then_some(())
+        },
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::admin::{HostPort, ListenAt, covers};
+use crate::cluster::ListenerAddress;
 use crate::runtime::ListenerId;
 use crate::wire::StrBytes;
 
@@ -126,6 +127,17 @@ impl Listener {
             port,
             bound: bound.iter().map(SocketAddr::ip).collect(),
         }
+    }
+
+    /// The address that other nodes tell their clients. `peer_host` is this node's host in the list
+    /// of peers, which stands in for a wildcard.
+    pub fn registration(&self, peer_host: &str) -> ListenerAddress {
+        let (host, port) = match (&self.advertised, self.at.concrete_host()) {
+            (Some(advertised), _) => (advertised.host.to_string(), advertised.port),
+            (None, host) => (host.unwrap_or_else(|| peer_host.to_owned()), self.port),
+        };
+        let name = self.name.clone();
+        ListenerAddress { name, host, port }
     }
 }
 

@@ -66,14 +66,7 @@ impl Shard {
             // Nobody could make it.
             None => self.metadata.quorum.is_cut_off(),
         };
-        let nobody = || ApiError::code_only(ErrorCode::CoordinatorNotAvailable);
-        // The coordinator's node may lack the client's listener.
-        let mut nodes = call
-            .keys
-            .iter()
-            .filter_map(|key| self.coordinating_node(topic, key));
-        let is_unreachable = nodes.any(|node| self.reach(context.connection, node).is_none());
-        let refused = refused.or_else(|| (is_cut_off || is_unreachable).then(nobody));
+        let refused = refused.or_else(|| is_cut_off.then(not_available));
         if refused.is_some() || found.is_some() {
             return self.answer_find_coordinator(call, refused);
         }
@@ -120,16 +113,18 @@ impl Shard {
         }
     }
 
-    /// Broker id and address of a coordinator, as this client sees it.
-    fn coordinator_at(&self, id: ConnectionId, topic: &str, key: &str) -> (i32, StrBytes, i32) {
-        let endpoint = self.endpoint(id);
-        if let Some(node) = self.coordinating_node(topic, key)
-            && let Some(there) = self.reach(id, node)
-        {
-            return (node.broker_id(), there.host, i32::from(there.port));
-        }
-        let (broker, port) = self.coordinator_here(id, endpoint.port, topic, key);
-        (broker, endpoint.host, port)
+    /// The coordinator of a key, as this client sees it. Its node may lack the client's listener.
+    fn coordinator_at(&self, id: ConnectionId, topic: &str, key: &str) -> Option<Coordinator> {
+        let (broker, host, port) = if let Some(node) = self.coordinating_node(topic, key) {
+            let there = self.reach(id, node)?;
+            (node.broker_id(), there.host, i32::from(there.port))
+        } else {
+            let endpoint = self.endpoint(id);
+            let (broker, port) = self.coordinator_here(id, endpoint.port, topic, key);
+            (broker, endpoint.host, port)
+        };
+        let coordinator = Coordinator::default().with_node_id(broker.into());
+        Some(coordinator.with_host(host).with_port(port))
     }
 
     /// Of several nodes the one that leads the key's partition.
@@ -160,37 +155,45 @@ impl Shard {
 
     fn answer_find_coordinator(&mut self, call: FindCoordinatorCall, error: Option<ApiError>) {
         let context = call.context;
-        let found = error.is_none();
-        let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
-        let place_of = |key: &StrBytes| match found {
-            true => self.coordinator_at(context.connection, call.topic, key),
-            false => (-1, StrBytes::default(), -1),
+        let find = |key: &str| {
+            let found = self.coordinator_at(context.connection, call.topic, key);
+            match (&error, found) {
+                (Some(error), _) => no_coordinator(error.clone()),
+                (None, None) => no_coordinator(not_available()),
+                (None, Some(found)) => found.with_error_message(None),
+            }
         };
         let response = if context.to.version < KEYS_SINCE {
-            let none = (-1, StrBytes::default(), -1);
-            let (id, host, port) = call.keys.first().map_or(none, place_of);
+            let found = find(call.keys.first().map_or("", |key| key));
             FindCoordinatorResponse::default()
-                .with_error_code(error.code.code())
-                .with_error_message(Some(error.message.unwrap_or(NO_ERROR.into())))
-                .with_node_id(id.into())
-                .with_host(host)
-                .with_port(port)
+                .with_error_code(found.error_code)
+                .with_error_message(found.error_message.or(Some(NO_ERROR.into())))
+                .with_node_id(found.node_id)
+                .with_host(found.host)
+                .with_port(found.port)
         } else {
             let coordinators = call.keys.into_iter().map(|key| {
-                let (id, host, port) = place_of(&key);
-                Coordinator::default()
-                    .with_node_id(id.into())
-                    .with_key(key)
-                    .with_host(host)
-                    .with_port(port)
-                    .with_error_code(error.code.code())
-                    .with_error_message(Some(error.message.clone().unwrap_or_default()))
+                let mut found = find(&key).with_key(key);
+                found.error_message.get_or_insert_default();
+                found
             });
             FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
         };
         let frame = reply::encode(context.to, &response);
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
+}
+
+fn not_available() -> ApiError {
+    ApiError::code_only(ErrorCode::CoordinatorNotAvailable)
+}
+
+fn no_coordinator(error: ApiError) -> Coordinator {
+    Coordinator::default()
+        .with_node_id((-1).into())
+        .with_port(-1)
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
 }
 
 /// The error if a coordinators' topic could not be created.

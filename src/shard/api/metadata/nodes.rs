@@ -165,8 +165,7 @@ impl Shard {
 /// The listener among another node's (`theirs`) for a client that uses `name` on this node.
 ///
 /// A node that lacks the listener is not reachable, as in Kafka. Its first listener is used only if
-/// names say nothing: the two nodes have none in common, or the client's listener was added at
-/// runtime, and such listeners are not registered (`own`).
+/// names say nothing, because it has none in common with this node's (`own`).
 fn matching_listener<'a>(
     name: &str,
     own: &[ListenerAddress],
@@ -174,11 +173,8 @@ fn matching_listener<'a>(
 ) -> Option<&'a ListenerAddress> {
     let find = |name: &str| theirs.iter().find(|it| it.name == name);
     find(name).or_else(|| {
-        let is_registered = own.iter().any(|it| it.name == name);
         let has_common_name = own.iter().any(|it| find(&it.name).is_some());
-        theirs
-            .first()
-            .filter(|_| !(is_registered && has_common_name))
+        theirs.first().filter(|_| !has_common_name)
     })
 }
 
@@ -240,11 +236,11 @@ mod tests {
             Some("OUTSIDE")
         );
         assert_eq!(matching("OUTSIDE", &both, &["INSIDE"]), None);
+        assert_eq!(matching("JUST_ADDED", &both, &both), None);
     }
 
     #[test]
     fn the_first_listener_is_used_if_names_cannot_be_compared() {
         assert_eq!(matching("A", &["A"], &["B", "C"]).as_deref(), Some("B"));
-        assert_eq!(matching("ADDED", &["A"], &["A"]).as_deref(), Some("A"));
     }
 }
