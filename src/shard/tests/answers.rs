@@ -268,8 +268,11 @@ fn log_dirs_show_what_each_partition_takes() {
             .with_topic(name(topic))
             .with_partitions(partitions.to_vec())
     };
-    let request = DescribeLogDirsRequest::default()
-        .with_topics(Some(vec![one("t", &[0, 9]), one("none", &[0])]));
+    let request = DescribeLogDirsRequest::default().with_topics(Some(vec![
+        one("t", &[0, 9, 0]),
+        one("none", &[0]),
+        one("t", &[0]),
+    ]));
     let response = broker.ask(socket, &request, 4);
     assert_eq!(response.results[0].topics.len(), 1);
     assert_eq!(response.results[0].topics[0].partitions.len(), 1);

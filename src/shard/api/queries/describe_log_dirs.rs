@@ -1,5 +1,7 @@
 //! DescribeLogDirs 1-5 (KIP-113, KIP-827): the size of each replica here, and the free space.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::base::limits::QUERIED_PARTITIONS_MAX;
 use crate::base::{ByteCount, ShardId};
 use crate::cluster::{Metadata, PartitionPlace, Topic};
@@ -7,6 +9,7 @@ use crate::runtime::DiskSpace;
 use crate::shard::machine::Shard;
 use crate::shard::message::{PartitionQuery, Place, QueryPart, QueryResult, RequestContext};
 use crate::wire::codes::LOG_END_OFFSET;
+use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use crate::wire::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -28,10 +31,7 @@ impl Shard {
     ) {
         let mut call = QueryCall::new(context, QueryKind::LogDirs);
         let topics: Vec<(TopicName, Vec<i32>)> = match request.topics {
-            Some(topics) => topics
-                .into_iter()
-                .map(|one| (one.topic, one.partitions))
-                .collect(),
+            Some(topics) => distinct(topics),
             None if self.requests.calls.queried_parts() > QUERIED_PARTITIONS_MAX => {
                 return self.requests.calls.waiting_log_dirs.push_back(context);
             }
@@ -181,4 +181,14 @@ impl LogDir {
 fn whole(topic: &Topic) -> (TopicName, Vec<i32>) {
     let name = TopicName(StrBytes::from_string(topic.name.to_string()));
     (name, (0..topic.partition_count() as i32).collect())
+}
+
+/// Each partition once, however often it is asked for: tools add the sizes up.
+fn distinct(topics: Vec<DescribableLogDirTopic>) -> Vec<(TopicName, Vec<i32>)> {
+    let mut merged: BTreeMap<TopicName, BTreeSet<i32>> = BTreeMap::new();
+    for one in topics {
+        merged.entry(one.topic).or_default().extend(one.partitions);
+    }
+    let listed = |(name, partitions)| (name, Vec::from_iter(partitions));
+    merged.into_iter().map(listed).collect()
 }
