@@ -223,11 +223,15 @@ fn a_group_is_moved_in_some_partitions_only_and_never_by_a_time_that_may_be_anot
         run(&address, &words, "")
     };
 
+    let without_offsets = moved("--to-latest");
     let some = moved("--topic t:0,2 --to-latest");
+    let all = moved("--to-earliest");
     let seconds = moved("--topic t --to-datetime 1797940281");
     let absent = moved("--topic t:0,3 --to-latest");
 
+    assert!(without_offsets.errors.contains("has no offsets"));
     let some = json(&some.out);
+    assert_eq!(json(&all.out)["offsets"].as_array().map(Vec::len), Some(2));
     let partitions = some["offsets"].as_array().expect("a list").iter();
     let partitions: Vec<_> = partitions.map(|one| one["partition"].as_i64()).collect();
     assert_eq!(partitions, [Some(0), Some(2)]);
@@ -470,7 +474,7 @@ fn a_brokers_configs_are_set_shown_and_unset_by_its_id() {
     assert!(
         other
             .errors
-            .contains(&format!("there is no broker 77; there are {id}")),
+            .contains(&format!("there is no broker 77; there are {id} (node 1)")),
         "{other:?}"
     );
     let fixed = run(

@@ -75,7 +75,11 @@ impl Client {
         let listed = |id| metadata.brokers.iter().find(|one| one.node_id.0 == id);
         let node = || NodeId::named_by(id).and_then(|node| listed(node.broker_id()));
         let Some(found) = listed(id).or_else(node) else {
-            let ids = metadata.brokers.iter().map(|one| one.node_id.0.to_string());
+            let numbers = self.node_numbers();
+            let ids = metadata.brokers.iter().map(|one| match one.node_id.0 {
+                id if numbers.of(id) == id => id.to_string(),
+                id => format!("{id} (node {})", numbers.of(id)),
+            });
             let ids: Vec<String> = ids.collect();
             return Err(Failure::failed(format!(
                 "there is no broker {id}; there are {}",

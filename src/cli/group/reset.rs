@@ -24,7 +24,10 @@ pub struct Reset {
     pub group: String,
     /// The topic, or some partitions of it: orders:0,1.
     #[arg(long, value_name = "TOPIC[:PARTITION,...]")]
-    pub topic: String,
+    pub topic: Option<String>,
+    /// Every partition in which the group has an offset. This is the default.
+    #[arg(long, conflicts_with = "topic")]
+    pub all_topics: bool,
     /// To the oldest record that is kept.
     #[arg(long)]
     pub to_earliest: bool,
@@ -55,19 +58,8 @@ type Offsets = BTreeMap<PartitionOf, i64>;
 
 impl Reset {
     pub fn run(&self) -> Result<(), Failure> {
-        let server = &self.broker.bootstrap_server;
-        let (topic, only) = self.partitions()?;
-        let mut earliest = offsets::at(server, topic, EARLIEST)?;
-        let latest = offsets::at(server, topic, LATEST)?;
-        let is_there = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
-        if let Some(absent) = only.iter().find(|number| !is_there(number)) {
-            return Err(Failure::failed(format!(
-                "there is no partition {topic}:{absent}; `thalweg topic describe` shows those \
-                 there are"
-            )));
-        }
-        earliest.retain(|(_, number), _| only.is_empty() || only.contains(number));
-        let mut coordinator = Coordinator::connect(server, &self.group)?;
+        let named = self.topic.as_deref().map(parse_partitions).transpose()?;
+        let mut coordinator = Coordinator::connect(&self.broker.bootstrap_server, &self.group)?;
         let is_shared = shares::described(&mut coordinator, &self.group)?.is_some();
         let current = match is_shared {
             true => {
@@ -77,7 +69,10 @@ impl Reset {
             }
             false => offsets::committed(&mut coordinator)?,
         };
-        let aim = self.aim(topic, &earliest, &latest, &current)?;
+        let mut aim = Offsets::new();
+        for (topic, only) in self.scope(named, &current)? {
+            aim.extend(self.aim_in(topic, &only, &current)?);
+        }
         if self.execute && !aim.is_empty() {
             let what = format!("group {} (it must have no members)", self.group);
             if is_shared {
@@ -90,21 +85,40 @@ impl Reset {
         self.print(&aim, &current, offset_name(is_shared))
     }
 
-    /// The topic, and which of its partitions; none: all. A topic's own name has no colon.
-    fn partitions(&self) -> Result<(&str, Vec<i32>), Failure> {
-        let Some((topic, numbers)) = self.topic.split_once(':') else {
-            return Ok((&self.topic, Vec::new()));
-        };
-        let numbers = numbers.split(',').map(|number| {
-            let number = number.trim();
-            number.parse().map_err(|_| {
-                Failure::usage(format!(
-                    "--topic '{}': '{number}' is no partition; write it like orders:0,1",
-                    self.topic
-                ))
-            })
-        });
-        Ok((topic, numbers.collect::<Result<_, _>>()?))
+    /// The named partitions, or else those in which the group has offsets.
+    fn scope<'a>(
+        &self,
+        named: Option<(&'a str, Vec<i32>)>,
+        current: &'a Offsets,
+    ) -> Result<BTreeMap<&'a str, Vec<i32>>, Failure> {
+        let mut scope = BTreeMap::from_iter(named);
+        if scope.is_empty() {
+            for (topic, number) in current.keys() {
+                scope.entry(topic).or_default().push(*number);
+            }
+        }
+        if scope.is_empty() {
+            let group = &self.group;
+            let words = format!("group {group} has no offsets; name a topic with --topic");
+            return Err(Failure::failed(words));
+        }
+        Ok(scope)
+    }
+
+    /// The new offsets in these partitions of a topic; none: in all.
+    fn aim_in(&self, topic: &str, only: &[i32], current: &Offsets) -> Result<Offsets, Failure> {
+        let server = &self.broker.bootstrap_server;
+        let mut earliest = offsets::at(server, topic, EARLIEST)?;
+        let latest = offsets::at(server, topic, LATEST)?;
+        let is_there = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
+        if let Some(absent) = only.iter().find(|number| !is_there(number)) {
+            return Err(Failure::failed(format!(
+                "there is no partition {topic}:{absent}; `thalweg topic describe` shows those \
+                 there are"
+            )));
+        }
+        earliest.retain(|(_, number), _| only.is_empty() || only.contains(number));
+        self.aim(topic, &earliest, &latest, current)
     }
 
     fn aim(
@@ -192,6 +206,22 @@ impl Reset {
     }
 }
 
+/// The topic, and which of its partitions; none: all. A topic's own name has no colon.
+fn parse_partitions(flag: &str) -> Result<(&str, Vec<i32>), Failure> {
+    let Some((topic, numbers)) = flag.split_once(':') else {
+        return Ok((flag, Vec::new()));
+    };
+    let numbers = numbers.split(',').map(|number| {
+        let number = number.trim();
+        number.parse().map_err(|_| {
+            Failure::usage(format!(
+                "--topic '{flag}': '{number}' is no partition; write it like orders:0,1"
+            ))
+        })
+    });
+    Ok((topic, numbers.collect::<Result<_, _>>()?))
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -217,21 +247,14 @@ mod tests {
 
     #[test]
     fn some_partitions_of_a_topic_are_named_as_for_kafkas_tool() {
-        let named = |topic: &str| {
-            let words = ["reset-offsets", "g", "--to-latest", "--topic", topic];
-            let reset = Flags::parse_from(words).reset;
-            let partitions = reset.partitions();
-            partitions.map(|(topic, numbers)| (topic.to_owned(), numbers))
-        };
-
-        assert_eq!(named("orders"), Ok(("orders".to_owned(), vec![])));
-        assert_eq!(named("orders:0"), Ok(("orders".to_owned(), vec![0])));
+        assert_eq!(parse_partitions("orders"), Ok(("orders", vec![])));
+        assert_eq!(parse_partitions("orders:0"), Ok(("orders", vec![0])));
         assert_eq!(
-            named("orders:0, 12"),
-            Ok(("orders".to_owned(), vec![0, 12]))
+            parse_partitions("orders:0, 12"),
+            Ok(("orders", vec![0, 12]))
         );
         for wrong in ["orders:", "orders:0,", "orders:a"] {
-            let refusal = named(wrong).expect_err(wrong);
+            let refusal = parse_partitions(wrong).expect_err(wrong);
             assert!(refusal.message.contains("orders:0,1"), "{refusal:?}");
         }
     }
