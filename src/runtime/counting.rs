@@ -1,7 +1,9 @@
 //! The allocator of the unit tests: how far memory rose while something ran.
 
-use std::alloc::{GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+
+use mimalloc::MiMalloc;
 
 thread_local! {
     static LIVE: Cell<usize> = const { Cell::new(0) };
@@ -14,7 +16,7 @@ struct Counting;
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-// SAFETY: every call goes to the system's allocator unchanged; the counters are plain cells
+// SAFETY: every call goes to the broker's allocator unchanged; the counters are plain cells
 // that allocate nothing.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -23,13 +25,13 @@ unsafe impl GlobalAlloc for Counting {
             let _ = PEAK.try_with(|peak| peak.set(peak.get().max(live.get())));
         });
         // SAFETY: the caller's.
-        unsafe { System.alloc(layout) }
+        unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
         let _ = LIVE.try_with(|live| live.set(live.get().wrapping_sub(layout.size())));
         // SAFETY: the caller's.
-        unsafe { System.dealloc(place, layout) }
+        unsafe { MiMalloc.dealloc(place, layout) }
     }
 }
 
