@@ -270,6 +270,7 @@ fn what_is_carried_does_not_bring_back_what_was_cut() {
     for seed in 0..3 {
         let mut world = World::with(seed, few_parts());
         world.journal.writer.checkpoints.streams_min = 1;
+        let mut carried_bytes = 0;
         for number in 0..10_000 {
             world.stage_patiently(16, 1, 2_000);
             if number % 40 == 0 {
@@ -286,11 +287,12 @@ fn what_is_carried_does_not_bring_back_what_was_cut() {
             }
             if number % 2_500 == 2_499 {
                 world.settle();
+                carried_bytes += world.journal.cleaner.carried_bytes;
                 world.crash_and_reopen();
             }
         }
 
-        assert!(world.journal.cleaner.carried_bytes > 0, "seed {seed}");
+        assert!(carried_bytes > 0, "seed {seed}");
         world.check_all();
     }
 }
