@@ -133,6 +133,7 @@ GROUP = [
     ("consume ledger --group audit --until-end", ""),
     ("group reset-offsets audit --topic ledger:0,1 --to-latest --execute", ""),
     ("group reset-offsets audit --topic ledger:1 --to-current --output json", ""),
+    ("group reset-offsets audit --all-topics --to-earliest", ""),
     ("group reset-offsets audit --topic ledger:7 --to-latest", "", 1),
     ("group delete audit", ""),
     ("group delete audit", "", 1),
