@@ -108,13 +108,16 @@ impl Shard {
         }
     }
 
-    /// Removes the brokers that cannot name the leaders, but never the last one. franz-go would ask
-    /// a silent one, and wait; Java would ask this one again and again, as it is connected.
-    pub(super) fn retain_informed(&self, brokers: &mut Vec<(i32, Endpoint)>) {
+    /// `Workaround::OmitSilentBrokers`.
+    pub(super) fn omit_silent(&self, brokers: &mut Vec<(i32, Endpoint)>) {
         let now = self.turn.now.ticks;
         for silent in self.nodes.iter().flat_map(|it| it.peers.silent(now)) {
             brokers.retain(|(id, _)| *id != silent.broker_id());
         }
+    }
+
+    /// `Workaround::OmitItselfIfLeftOut`. The last broker is never removed.
+    pub(super) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
         if self.metadata.quorum.is_left_out() && brokers.len() > 1 {
             brokers.retain(|(id, _)| *id != self.config.node.broker_id());
         }

@@ -15,8 +15,11 @@ pub enum Workaround {
     /// A Metadata response waits until the leaders are confirmed, and the client learns that a
     /// leader is gone before it learns the next one; see `api::workarounds`.
     DelayLeaders,
-    /// Metadata omits brokers that cannot name the current leaders; see `api::workarounds`.
-    OmitUninformedBrokers,
+    /// Metadata omits silent brokers before they are fenced. franz-go would ask one, and wait.
+    OmitSilentBrokers,
+    /// A node that the others go on without omits itself from Metadata, as it cannot learn that it
+    /// is fenced. Java would ask it again and again, because it is connected.
+    OmitItselfIfLeftOut,
     /// An idle connection is closed by a reset. franz-go reads only while it waits for a response,
     /// so it would write its next request to a closed connection, lose it and pause for 250 ms.
     /// After a reset the write fails, and it reconnects at once.
@@ -29,7 +32,8 @@ impl Workaround {
         let may_be_rdkafka = matches!(library, Library::Rdkafka { .. } | Library::Unknown);
         match self {
             Self::Disconnect | Self::DelayLeaders => may_be_rdkafka,
-            Self::OmitUninformedBrokers | Self::ResetOnClose => {
+            Self::OmitItselfIfLeftOut => !may_be_rdkafka,
+            Self::OmitSilentBrokers | Self::ResetOnClose => {
                 matches!(library, Library::Franz { .. })
             }
         }

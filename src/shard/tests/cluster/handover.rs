@@ -11,8 +11,12 @@ use crate::wire::messages::produce_response::PartitionProduceResponse;
 use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
 
 pub(super) fn introduce(cluster: &mut Cluster, end: End) {
+    introduce_as(cluster, end, "librdkafka");
+}
+
+pub(super) fn introduce_as(cluster: &mut Cluster, end: End, software: &str) {
     let request = ApiVersionsRequest::default()
-        .with_client_software_name(text("librdkafka"))
+        .with_client_software_name(text(software))
         .with_client_software_version(text("2.12.0"));
     let asked = cluster.ask_on(end, &request, 3);
     cluster.until("it is known", |cluster| {

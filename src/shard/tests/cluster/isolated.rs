@@ -154,8 +154,12 @@ fn a_leader_without_the_one_that_leads_the_metadata_sends_its_clients_to_the_thi
 
         assert_eq!(waits, ErrorCode::NotLeaderOrFollower, "seed {seed}");
         assert!(waited < Span::millis(1_750), "seed {seed}: {waited:?}");
-        let brokers: Vec<i32> = told.brokers.iter().map(|it| it.node_id.0).collect();
-        assert_eq!(brokers, [broker_of(third)], "seed {seed}");
+        let is_listed = |node| {
+            told.brokers
+                .iter()
+                .any(|it| it.node_id.0 == broker_of(node))
+        };
+        assert_eq!([old, third].map(is_listed), [false, true], "seed {seed}");
     }
 }
 

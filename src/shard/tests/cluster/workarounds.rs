@@ -1,7 +1,7 @@
 //! The workarounds for librdkafka after a leader was killed or fell silent, and the racks and
 //! leader addresses that clients are told.
 
-use super::handover::introduce;
+use super::handover::{introduce, introduce_as};
 use super::{Cluster, End, NODES, Reply};
 use crate::base::{NodeId, Span};
 use crate::shard::tests::name;
@@ -267,16 +267,18 @@ fn a_fetch_from_a_follower_names_the_leader_and_its_address() {
 
 /// franz-go asks any broker, and would wait for this one.
 #[test]
-fn a_silent_node_is_in_doubt_before_it_is_given_up() {
-    let (mut cluster, leader, client) = begin(6);
+fn a_silent_node_leads_nothing_and_only_franz_go_loses_it_before_it_is_fenced() {
+    let (mut cluster, leader, (node, _)) = begin(6);
 
     cluster.cut_off(leader);
     cluster.pass(Span::millis(1_000));
-    let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
-    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    let reply = cluster.ask(client.0, &request, 12);
 
-    assert_eq!(told(&reply, leader), (-1, false));
+    for (software, is_listed) in [("kgo", false), ("apache-kafka-java", true)] {
+        let client = (node, cluster.net.world(node).connect().expect("it is up"));
+        introduce_as(&mut cluster, client, software);
+        let reply = ask(&mut cluster, client);
+        assert_eq!(told(&reply, leader), (-1, is_listed), "{software}");
+    }
 }
 
 /// It had handed over what it led.
