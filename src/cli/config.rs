@@ -11,6 +11,7 @@ use super::client::{self, Client, check, text};
 use super::patience::Patience;
 use super::table::Table;
 use super::{Failure, say};
+use crate::admin::{BrokerKey, Update};
 use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
 use crate::wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 use crate::wire::messages::incremental_alter_configs_request::{
@@ -216,7 +217,13 @@ fn limits_of_change(
     let (_, cluster) = client.call(&request)?;
     if !resource.all_brokers {
         let count = cluster.brokers.len();
-        let note = format!("only this one of {count} nodes was changed; --all-brokers changes all");
+        let is_per_broker =
+            |key: &&str| BrokerKey::find(key).is_some_and(|it| it.update == Update::PerBroker);
+        let remedy = match keys.iter().any(is_per_broker) {
+            true => "each node has its own value",
+            false => "--all-brokers changes all",
+        };
+        let note = format!("only this one of {count} nodes was changed; {remedy}");
         return Ok(Vec::from_iter((count > 1).then_some(note)));
     }
     let mut notes = Vec::new();

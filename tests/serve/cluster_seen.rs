@@ -111,10 +111,11 @@ fn check_config_scopes(nodes: &Nodes) {
     let one = config("set --broker-id 2 log.retention.ms=2d");
     let all = config("set --all-brokers log.retention.ms=1d");
 
-    assert!(
-        one.contains("only this one of 3 nodes was changed"),
-        "{one}"
-    );
+    let hint = "only this one of 3 nodes was changed; --all-brokers";
+    assert!(one.contains(hint), "{one}");
+    let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{}", nodes.ports[0][1]);
+    let own = config(&format!("set --broker-id 2 {listeners}"));
+    assert!(own.contains("each node has its own value"), "{own}");
     assert!(
         all.contains("node 2 keeps its own log.retention.ms"),
         "{all}"
