@@ -49,8 +49,8 @@ pub(super) struct Group {
     pub offsets: Offsets,
     /// The group has a durable record of its own.
     pub has_record: bool,
-    /// It stays after its last offset is gone, until the next check for expired offsets. So in
-    /// Kafka, and a script may delete a topic first and then the group that read it.
+    /// It stays after its last offset is gone, until the next check for expired offsets, as in
+    /// Kafka. So a script may delete a topic first, and then the group that read it.
     pub has_had_offsets: bool,
     /// Records of the group that are not durable yet.
     pub unwritten: u32,

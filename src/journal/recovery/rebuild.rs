@@ -431,7 +431,7 @@ impl<'a> Rebuild<'a> {
         };
         let stream = seen.row.stream;
         self.saved.remove(&stream);
-        // Version 0.2.0 kept the trimmed front of a part when it cut a stream at its first index.
+        // Older checkpoints kept the trimmed front of a part after a cut at the first index.
         state.parts.retain(|part| part.end > state.first);
         replay.restored(stream, state.first, state.end, state.snapshot);
         for share in state.parts.iter().flat_map(Part::shares) {
