@@ -172,7 +172,7 @@ def plain(command, text):
     text = re.sub(r"[A-Za-z0-9.\-\[\]:]+:\d{4,5}\b", "ADDRESS", text)
     text = re.sub(r"[0-9a-f]{8}-[0-9a-f-]{27}", "ID", text)
     text = re.sub(r"\bbroker \d+", "broker ID", text)
-    text = re.sub(r"(?<=; there are )[\d, ]+", "IDS", text)
+    text = re.sub(r"(?<=; there are )(\d+( \(node \d+\))?(, )?)+", "IDS", text)
     if "topic describe" in command and "json" not in command:
         # partition, leader, epoch, replicas, in sync
         text = re.sub(r"(?m)^( +\d+) +\d+ +\d+ +[\d,]+ +[\d,]+$", r"\1", text)
