@@ -527,7 +527,7 @@ fn exchange<R: client::Message>(
 }
 
 /// Topics in one request.
-fn chunks(topics: u32) -> impl Iterator<Item = Range<u32>> {
+pub(super) fn chunks(topics: u32) -> impl Iterator<Item = Range<u32>> {
     let starts = (0..topics).step_by(TOPICS_AT_ONCE as usize);
     starts.map(move |start| start..topics.min(start + TOPICS_AT_ONCE))
 }

@@ -16,13 +16,15 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
 use super::LoadError;
-use super::follow::{connect_lane, find_leader, goes_on, reply_within};
+use super::batch::ProducerId;
+use super::follow::{LeaderConnection, connect_lane, find_leaders, goes_on, reply_within};
 use super::frame::Encoder;
 use super::measure::{Phase, Tally};
+use super::places::Places;
 use super::reader::Reader;
 use super::replies::Frame;
 use super::route::Lane;
-use super::sender::{Job, Places, ProducerEnd, encoder, stamp};
+use super::sender::{Job, ProducerEnd, encoder, producer_id, stamp};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 const EVENTS_MAX: usize = 256;
@@ -44,7 +46,7 @@ pub fn produce(job: &Job<'_>, lanes: &[Lane]) -> Vec<ProducerEnd> {
     producers.into_iter().map(Producer::end).collect()
 }
 
-fn drive(job: &Job<'_>, producers: &mut [Producer<'_>]) -> Result<(), LoadError> {
+fn drive(job: &Job<'_>, producers: &mut Vec<Producer<'_>>) -> Result<(), LoadError> {
     let mut poll = Poll::new().map_err(LoadError::socket("making a poll"))?;
     let mut events = Events::with_capacity(EVENTS_MAX);
     for (number, producer) in producers.iter_mut().enumerate() {
@@ -66,9 +68,14 @@ fn drive(job: &Job<'_>, producers: &mut [Producer<'_>]) -> Result<(), LoadError>
         for event in &events {
             producers[event.token().0].go_on(event.is_read_closed());
         }
-        for (number, producer) in producers.iter_mut().enumerate() {
-            if producer.has_found() {
-                producer.begin(&poll, Token(number))?;
+        for number in 0..producers.len() {
+            let Some(parts) = producers[number].resume() else {
+                continue;
+            };
+            let known = producers.len();
+            producers.extend(parts);
+            for number in [number].into_iter().chain(known..producers.len()) {
+                producers[number].begin(&poll, Token(number))?;
             }
         }
         let now = job.shared.now_ns();
@@ -80,7 +87,7 @@ fn drive(job: &Job<'_>, producers: &mut [Producer<'_>]) -> Result<(), LoadError>
     Ok(())
 }
 
-/// One lane, and what it leaves behind.
+/// A lane, or the part of it that has one leader, and its results.
 struct Producer<'a> {
     job: Job<'a>,
     places: Places<'a>,
@@ -91,11 +98,21 @@ struct Producer<'a> {
     failure: Option<LoadError>,
 }
 
-/// For the leader of a lane's only partition; and what the link to the last one has left.
+/// The search for the leaders of a producer's partitions, and the state of its last link.
 struct Search<'a> {
-    found: JoinHandle<Result<TcpStream, LoadError>>,
+    found: JoinHandle<Result<Vec<LeaderConnection>, LoadError>>,
     frames: Encoder<'a>,
     owed: VecDeque<u64>,
+    measured: u64,
+}
+
+/// The requests that a former leader did not answer.
+struct Unanswered {
+    /// The position in the lane after their last batch.
+    end: u64,
+    /// When each of them was first sent.
+    sent_ns: VecDeque<u64>,
+    /// `Link::measured`, which includes them.
     measured: u64,
 }
 
@@ -113,7 +130,7 @@ struct Link<'a> {
     replied_ns: u64,
     sent_id: i32,
     reply_id: i32,
-    /// Records sent in the measured part.
+    /// How much of the quota was sent in the measured part.
     measured: u64,
 }
 
@@ -127,7 +144,7 @@ impl<'a> Producer<'a> {
             search: None,
             failure: None,
         };
-        match Link::first(job, lane) {
+        match Link::first(job, &producer.places) {
             Ok(link) => producer.link = Some(link),
             Err(error) => producer.fail(error),
         }
@@ -154,38 +171,81 @@ impl<'a> Producer<'a> {
         let Some(mut link) = self.link.take().filter(|_| goes_on) else {
             return self.fail(error);
         };
-        self.places.go_back(link.in_flight.len());
-        self.tally.repeat(link.in_flight.len());
+        self.places.rewind();
+        self.tally
+            .repeat(link.in_flight.len() * self.places.request_batches() as usize);
         link.in_flight.append(&mut link.owed);
         let (plan, route) = (self.job.plan.clone(), self.job.route);
-        let (brokers, partition) = (route.brokers.clone(), self.places.lane.leader);
+        let (brokers, partitions) = (route.brokers.clone(), self.places.partitions());
         self.search = Some(Search {
             // Beside the other lanes of this thread, which need not wait for it.
-            found: thread::spawn(move || find_leader(&plan, &brokers, partition)),
+            found: thread::spawn(move || find_leaders(&plan, &brokers, &partitions)),
             frames: link.frames,
             owed: link.in_flight,
             measured: link.measured,
         });
     }
 
-    /// True if there is a new link.
-    fn has_found(&mut self) -> bool {
-        let Some(search) = self.search.take_if(|it| it.found.is_finished()) else {
-            return false;
-        };
+    /// Continues with the leaders that the search has found. Returns a new producer for each leader
+    /// but one. None if no search has ended.
+    fn resume(&mut self) -> Option<Vec<Self>> {
+        let search = self.search.take_if(|it| it.found.is_finished())?;
         let found = search.found.join().unwrap_or(Err(LoadError::Panicked));
-        let link = found.and_then(|stream| Link::new(&self.job, stream, search.frames));
-        match link {
+        let mut leaders = found.map_err(|error| self.fail(error)).ok()?.into_iter();
+        let own = leaders.next()?;
+        let unanswered = search.owed.len() as u64 * self.places.request_batches();
+        let unanswered = Unanswered {
+            end: self.places.position(self.places.answers() + unanswered),
+            sent_ns: search.owed,
+            measured: search.measured,
+        };
+        let id = search.frames.producer();
+        let split_off = |leader: LeaderConnection| {
+            let mut part = Self {
+                job: self.job,
+                places: self.places.split_off(&leader.partitions),
+                tally: self.tally.fork(),
+                link: None,
+                search: None,
+                failure: None,
+            };
+            part.connect(leader.stream, part.encoder(id), &unanswered);
+            part
+        };
+        let parts: Vec<Self> = leaders.map(split_off).collect();
+        let frames = match parts.is_empty() {
+            true => search.frames,
+            false => self.encoder(id),
+        };
+        self.connect(own.stream, frames, &unanswered);
+        Some(parts)
+    }
+
+    fn encoder(&self, id: Option<ProducerId>) -> Encoder<'a> {
+        encoder(
+            &self.job,
+            &self.places,
+            id,
+            self.job.plan.in_flight as usize,
+        )
+    }
+
+    /// Makes the link to a new leader, which first resends its share of `unanswered`.
+    fn connect(&mut self, stream: TcpStream, frames: Encoder<'a>, unanswered: &Unanswered) {
+        let batches = self.places.batches_before(unanswered.end) - self.places.answers();
+        let requests = batches.div_ceil(self.places.request_batches());
+        let mut owed = unanswered.sent_ns.clone();
+        owed.resize(requests as usize, owed.back().copied().unwrap_or_default());
+        match Link::new(&self.job, stream, frames) {
             Ok(link) => {
                 self.link = Some(Link {
-                    owed: search.owed,
-                    measured: search.measured,
+                    owed,
+                    measured: unanswered.measured,
                     ..link
                 });
             }
             Err(error) => self.fail(error),
         }
-        self.link.is_some()
     }
 
     fn begin(&mut self, poll: &Poll, token: Token) -> Result<(), LoadError> {
@@ -224,9 +284,9 @@ impl<'a> Producer<'a> {
 }
 
 impl<'a> Link<'a> {
-    fn first(job: &Job<'a>, lane: Lane) -> Result<Self, LoadError> {
-        let stream = connect_lane(job, lane)?;
-        let frames = encoder(job, lane, job.plan.in_flight as usize)?;
+    fn first(job: &Job<'a>, places: &Places<'_>) -> Result<Self, LoadError> {
+        let stream = connect_lane(job, places.lane)?;
+        let frames = encoder(job, places, producer_id(job)?, job.plan.in_flight as usize);
         Self::new(job, stream, frames)
     }
 
@@ -286,18 +346,18 @@ impl<'a> Link<'a> {
 
     /// How many more requests a run with a fixed number of records has to send: never more than
     /// asked for, however many replies came at once.
-    fn requests_left(&self, request_records: u64) -> usize {
+    fn requests_left(&self, request_quota: u64) -> usize {
         let Some(quota) = self.job.quota else {
             return usize::MAX;
         };
         let records = quota.saturating_sub(self.measured);
-        usize::try_from(records.div_ceil(request_records)).unwrap_or(usize::MAX)
+        usize::try_from(records.div_ceil(request_quota)).unwrap_or(usize::MAX)
     }
 
     /// Sends requests until the window is full or the socket takes no more.
     fn fill_window(&mut self, places: &mut Places<'_>) -> Result<(), LoadError> {
         let window = self.job.plan.in_flight as usize;
-        let request_records = self.job.request_records(places.lane);
+        let request_quota = places.request_quota();
         loop {
             if !self
                 .send()
@@ -311,7 +371,7 @@ impl<'a> Link<'a> {
             }
             let room = window - self.in_flight.len();
             let left = match owed {
-                0 => self.requests_left(request_records),
+                0 => self.requests_left(request_quota),
                 _ => owed,
             };
             let count = self.frames.capacity().min(room).min(left);
@@ -319,7 +379,7 @@ impl<'a> Link<'a> {
             stamp(&mut self.frames, places, &mut self.sent_id, count);
             self.unsent = 0..self.frames.bytes(count).len();
             if owed == 0 && self.job.shared.phase() == Phase::Measure {
-                self.measured += request_records * count as u64;
+                self.measured += request_quota * count as u64;
             }
             if self.in_flight.is_empty() {
                 self.replied_ns = now;
@@ -352,7 +412,7 @@ impl<'a> Link<'a> {
     ) -> Result<(), LoadError> {
         let frame = Frame::begin(&mut self.reader, self.job.form);
         let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        let good = read_answers(frame, self.reply_id, places, tally)?;
+        let good = places.read_answers(frame, self.reply_id, tally)?;
         self.reply_id = self.reply_id.wrapping_add(1);
         self.replied_ns = now;
         let sent = self.in_flight.pop_front().unwrap_or_default();
@@ -363,33 +423,4 @@ impl<'a> Link<'a> {
         }
         Ok(())
     }
-}
-
-/// Notes every partition's answer; returns how many batches were accepted.
-pub fn read_answers(
-    frame: Frame<'_>,
-    expected_id: i32,
-    places: &mut Places<'_>,
-    tally: &mut Tally<'_>,
-) -> Result<u64, LoadError> {
-    let mut good = 0;
-    let mut refused = Ok(());
-    let id = frame.produced(places.numbering(), |produced| {
-        match produced.code {
-            0 => good += 1,
-            code if places.repeats(code) => {
-                let request = "Produce";
-                refused = Err(LoadError::Refused { request, code });
-                return;
-            }
-            code => tally.error(code),
-        }
-        if let Err(error) = places.answered(produced) {
-            refused = Err(error);
-        }
-    })?;
-    if id != expected_id {
-        return Err(LoadError::Reply("replies out of order"));
-    }
-    refused.map(|()| good)
 }

@@ -13,7 +13,7 @@ use super::route::Lane;
 use super::run::{Observer, Outcome, Tick};
 use super::sender::{Job, ProducerEnd};
 use super::verify::{Share, shares};
-use super::{Length, LoadError, Workload, closed, open};
+use super::{Length, Workload, closed, open};
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const TICK_EVERY_NS: u64 = 100_000_000;
@@ -87,7 +87,7 @@ impl<'a> Conductor<'a> {
             self.conduct(observer, || {}, || worker.is_finished());
             let ended = worker
                 .join()
-                .unwrap_or_else(|_| (producer_panicked(), ConsumerEnd::panicked()));
+                .unwrap_or_else(|_| (ProducerEnd::panicked(), ConsumerEnd::panicked()));
             (vec![ended.0], vec![(0, ended.1)])
         })
     }
@@ -252,13 +252,6 @@ fn grouped_shares(job: &Job<'_>, places: &[Place]) -> Vec<(u32, Share)> {
     (0..job.plan.groups).flat_map(of_group).collect()
 }
 
-fn producer_panicked() -> ProducerEnd {
-    ProducerEnd {
-        failure: Some(LoadError::Panicked),
-        ..ProducerEnd::default()
-    }
-}
-
 /// Threads that produce.
 pub type Producing<'scope> = Vec<ScopedJoinHandle<'scope, Vec<ProducerEnd>>>;
 
@@ -281,7 +274,7 @@ pub fn start_producers<'scope, 'env>(
 }
 
 pub fn join_producers(producing: Producing<'_>) -> Vec<ProducerEnd> {
-    let panicked = |_| vec![producer_panicked()];
+    let panicked = |_| vec![ProducerEnd::panicked()];
     let ends = producing.into_iter();
     ends.flat_map(|it| it.join().unwrap_or_else(panicked))
         .collect()
@@ -291,13 +284,7 @@ fn produce(job: &Job<'_>, lanes: &[Lane]) -> Vec<ProducerEnd> {
     let Some(schedule) = job.schedule else {
         return closed::produce(job, lanes);
     };
-    let produce = |lane: &Lane| {
-        let end = open::produce(job, schedule, *lane);
-        if end.failure.is_some() {
-            job.shared.enter(Phase::Stop);
-        }
-        end
-    };
+    let produce = |lane: &Lane| open::produce(job, schedule, *lane);
     lanes.iter().map(produce).collect()
 }
 

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use super::LoadError;
 use super::band::Band;
-use super::follow::{connect_leader, find_leader, goes_on};
+use super::follow::{connect_leader, find_leaders, goes_on};
 use super::form::Form;
 use super::frame::{push_header, set_length};
 use super::ledger::Reading;
@@ -16,7 +17,7 @@ use super::measure::{Phase, Side, Tally};
 use super::reader::Reader;
 use super::replies::{Depth, Frame};
 use super::route::{Leader, Numbering};
-use super::sender::{Job, connect};
+use super::sender::Job;
 use super::sink::Sink;
 use crate::wire::batch::Codec;
 
@@ -82,22 +83,25 @@ impl ConsumerEnd {
             ..Self::default()
         }
     }
+
+    /// Adds the results of a consumer that took over some of this one's partitions.
+    fn absorb(&mut self, other: Self) {
+        self.side.absorb(&other.side);
+        self.reading.absorb(other.reading);
+        self.complete &= other.complete;
+        self.failure = self.failure.take().or(other.failure);
+    }
 }
 
 /// Reads until the end or until the run stops.
 pub fn consume(job: &Job<'_>, assignment: Assignment<'_>) -> ConsumerEnd {
-    let mut tally = Tally::new(job.shared, &job.shared.consumed);
-    let mut end = ConsumerEnd::default();
-    let ran = Consumer::new(job, assignment).and_then(|mut consumer| {
-        let ran = consumer.follow(&mut tally);
-        end.complete = consumer.sink.is_complete();
-        end.reading = std::mem::take(&mut consumer.sink.reading);
-        ran
-    });
-    ConsumerEnd {
-        side: tally.finish(),
-        failure: ran.err(),
-        ..end
+    let tally = Tally::new(job.shared, &job.shared.consumed);
+    match Consumer::new(job, assignment) {
+        Ok(consumer) => consumer.follow(tally),
+        Err(error) => ConsumerEnd {
+            failure: Some(error),
+            ..ConsumerEnd::default()
+        },
     }
 }
 
@@ -130,24 +134,13 @@ impl<'a> Consumer<'a> {
     pub fn new(job: &Job<'a>, assignment: Assignment<'a>) -> Result<Self, LoadError> {
         let leader = job.route.leaders.get(assignment.leader as usize);
         let leader = leader.ok_or(LoadError::Reply("a partition without a leader"))?;
-        let stream = match assignment.partitions[..] {
-            [only] => connect_leader(job, leader.address(), only.partition)?,
-            _ => connect(leader.address())?,
-        };
-        let reader = Reader::of(&stream, RECEIVE_BUFFER_BYTES)?;
-        let count = assignment.partitions.len();
-        let window = assignment.window as usize;
-        let has_session = !assignment.to_the_end && count > REQUEST_PARTITIONS_MAX;
-        let share = match has_session {
-            true => count,
-            false => count.div_ceil(window).clamp(1, REQUEST_PARTITIONS_MAX),
-        };
-        let indices: Vec<usize> = (0..count).collect();
-        Ok(Self {
+        let first = assignment.partitions.first().map_or(0, |it| it.partition);
+        let stream = connect_leader(job, leader.address(), first)?;
+        let mut consumer = Self {
             job: *job,
             leader,
+            reader: Reader::of(&stream, RECEIVE_BUFFER_BYTES)?,
             stream,
-            reader,
             sink: Sink::new(job, assignment.partitions),
             to_the_end: assignment.to_the_end,
             // A compressed batch must be opened to see which stream it belongs to.
@@ -155,40 +148,100 @@ impl<'a> Consumer<'a> {
                 Codec::None => assignment.depth,
                 _ => Depth::Whole,
             },
-            window,
+            window: assignment.window as usize,
             leash: assignment.leash,
             numbering: Numbering::of(job.plan),
-            session: has_session.then(Session::default),
-            groups: indices.chunks(share).map(<[usize]>::to_vec).collect(),
+            session: None,
+            groups: VecDeque::new(),
             asked: VecDeque::new(),
+        };
+        consumer.plan_requests();
+        Ok(consumer)
+    }
+
+    /// Divides the partitions among the requests of a new connection.
+    fn plan_requests(&mut self) {
+        let count = self.sink.places.len();
+        let has_session = !self.to_the_end && count > REQUEST_PARTITIONS_MAX;
+        let share = match has_session {
+            true => count,
+            false => count.div_ceil(self.window).clamp(1, REQUEST_PARTITIONS_MAX),
+        };
+        let indices: Vec<usize> = (0..count).collect();
+        self.session = has_session.then(Session::default);
+        self.groups = indices.chunks(share).map(<[usize]>::to_vec).collect();
+        self.asked.clear();
+    }
+
+    /// Reads to the end, from the next leaders when the last one is gone or leads no more. The
+    /// result includes that of the consumers which were split off meanwhile.
+    fn follow(mut self, mut tally: Tally<'a>) -> ConsumerEnd {
+        thread::scope(|scope| {
+            let mut parts = Vec::new();
+            let mut read = || {
+                while let Err(error) = self.run(&mut tally) {
+                    for part in self.recover(error, tally.silence())? {
+                        let tally = tally.fork();
+                        parts.push(scope.spawn(move || part.follow(tally)));
+                    }
+                }
+                Ok(())
+            };
+            let failure = read().err();
+            if failure.is_some() {
+                self.job.shared.enter(Phase::Stop);
+            }
+            let mut end = ConsumerEnd {
+                side: tally.finish(),
+                complete: self.sink.is_complete(),
+                reading: self.sink.reading,
+                failure,
+            };
+            for part in parts {
+                end.absorb(part.join().unwrap_or_else(|_| ConsumerEnd::panicked()));
+            }
+            end
         })
     }
 
-    /// Reads on from the next leader when the last one is gone, or leads no more.
-    fn follow(&mut self, tally: &mut Tally<'_>) -> Result<(), LoadError> {
-        while let Err(error) = self.run(tally) {
-            self.recover(error, tally.silence())?;
+    /// Connects to the current leaders after `error`, or returns the error if it ends the run.
+    /// `silence` is the time since the last good response. Returns a new consumer for each leader
+    /// but one.
+    fn recover(&mut self, error: LoadError, silence: Duration) -> Result<Vec<Self>, LoadError> {
+        let Job { plan, route, .. } = self.job;
+        if !goes_on(plan, &error, silence) {
+            return Err(error);
         }
-        Ok(())
-    }
-
-    /// Connects to the current leader after `error`, or returns the error if it ends the run.
-    /// `silence` is the time since the last good response.
-    fn recover(&mut self, error: LoadError, silence: Duration) -> Result<(), LoadError> {
-        let plan = self.job.plan;
-        // A consumer that follows leaders reads one partition.
-        let partition = match self.sink.places[..] {
-            [only] if goes_on(plan, &error, silence) => only.partition,
-            _ => return Err(error),
-        };
-        self.stream = find_leader(plan, &self.job.route.brokers, partition)?;
+        let mut partitions: Vec<_> = self.sink.places.iter().map(|it| it.partition).collect();
+        partitions.sort_unstable();
+        let mut leaders = find_leaders(plan, &route.brokers, &partitions)?;
+        self.stream = leaders.remove(0).stream;
         if let Ok(address) = self.stream.peer_addr() {
             self.leader.set_address(address);
         }
         self.reader = Reader::of(&self.stream, RECEIVE_BUFFER_BYTES)?;
         self.sink.refused = None;
-        self.asked.clear();
-        self.groups = VecDeque::from([vec![0]]);
+        let mut parts = Vec::new();
+        for leader in leaders {
+            let mut part = Self {
+                reader: Reader::of(&leader.stream, RECEIVE_BUFFER_BYTES)?,
+                stream: leader.stream,
+                sink: self.sink.split_off(&leader.partitions),
+                groups: VecDeque::new(),
+                asked: VecDeque::new(),
+                ..*self
+            };
+            part.plan_requests();
+            parts.push(part);
+        }
+        self.plan_requests();
+        Ok(parts)
+    }
+
+    /// As `recover`, for an end-to-end run. If that follows leaders, it has only one partition.
+    fn reconnect(&mut self, error: LoadError, silence: Duration) -> Result<(), LoadError> {
+        let parts = self.recover(error, silence)?;
+        assert!(parts.is_empty(), "one partition has one leader");
         Ok(())
     }
 
@@ -338,7 +391,7 @@ impl<'a> Consumer<'a> {
     pub fn ask(&mut self) -> Result<(), LoadError> {
         let started = Instant::now();
         while let Err(error) = self.ask_next() {
-            self.recover(error, started.elapsed())?;
+            self.reconnect(error, started.elapsed())?;
         }
         Ok(())
     }
@@ -353,7 +406,7 @@ impl<'a> Consumer<'a> {
             got += self.sink.reply_records;
             match read {
                 Ok(()) => polls += 1,
-                Err(error) => self.recover(error, started.elapsed())?,
+                Err(error) => self.reconnect(error, started.elapsed())?,
             }
             self.groups
                 .extend(self.asked.pop_front().map(|asked| asked.group));
@@ -366,9 +419,13 @@ impl<'a> Consumer<'a> {
     }
 
     fn take_reply(&mut self, asked_ns: u64, tally: &mut Tally<'_>) -> Result<(), LoadError> {
-        self.read_reply()?;
+        let read = self.read_reply();
         let now = self.job.shared.now_ns();
         let (records, bytes) = (self.sink.reply_records, self.sink.reply_bytes);
+        // Records count even if another partition of their response has an error.
+        if read.is_err() && records == 0 {
+            return read;
+        }
         if tally.reply(now, records, bytes) && records > 0 {
             if self.job.schedule.is_some() {
                 self.sink.latencies(now, tally);
@@ -376,7 +433,7 @@ impl<'a> Consumer<'a> {
                 tally.latency(now - asked_ns, records);
             }
         }
-        Ok(())
+        read
     }
 
     fn read_reply(&mut self) -> Result<(), LoadError> {
@@ -453,7 +510,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_that_is_refused_begins_anew_and_one_that_always_is_ends_the_run() {
+    fn a_session_that_is_refused_begins_again_and_one_that_always_is_ends_the_run() {
         let mut session = Session::default();
         for _ in 1..SESSION_TRIES {
             session.goes_on_as(0).expect("another try");

@@ -5,15 +5,15 @@
 use std::net::TcpStream;
 
 use super::LoadError;
-use super::closed::read_answers;
 use super::consumer::{Assignment, Consumer, ConsumerEnd, Place};
 use super::follow::{connect_lane, find_leader, goes_on};
 use super::frame::Encoder;
 use super::measure::{Phase, Tally};
+use super::places::Places;
 use super::reader::Reader;
 use super::replies::{Depth, Frame};
 use super::route::Lane;
-use super::sender::{Job, Places, ProducerEnd, encoder, send};
+use super::sender::{Job, ProducerEnd, encoder, producer_id, send};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 
@@ -70,9 +70,8 @@ fn run(
     sent: &mut Tally<'_>,
     received: &mut Tally<'_>,
 ) -> Result<(), LoadError> {
-    let lane = places.lane;
-    let mut producer = Producer::new(job, lane)?;
-    let records = job.request_records(lane);
+    let mut producer = Producer::new(job, places)?;
+    let records = places.request_records();
     let mut measured = 0;
     while job.shared.phase() != Phase::Stop && job.quota.is_none_or(|quota| measured < quota) {
         consumer.ask()?;
@@ -106,13 +105,13 @@ struct Producer<'a> {
 }
 
 impl<'a> Producer<'a> {
-    fn new(job: &Job<'a>, lane: Lane) -> Result<Self, LoadError> {
-        let stream = connect_lane(job, lane)?;
+    fn new(job: &Job<'a>, places: &Places<'_>) -> Result<Self, LoadError> {
+        let stream = connect_lane(job, places.lane)?;
         Ok(Self {
             job: *job,
             reader: Reader::of(&stream, REPLY_BUFFER_BYTES)?,
             stream,
-            frames: encoder(job, lane, 1)?,
+            frames: encoder(job, places, producer_id(job)?, 1),
             next_id: 0,
         })
     }
@@ -126,8 +125,8 @@ impl<'a> Producer<'a> {
                 Err(error) if goes_on(plan, &error, sent.silence()) => {}
                 answered => return answered,
             }
-            // The request of a producer that follows leaders has one batch.
-            places.go_back(1);
+            // An end-to-end run that follows leaders has a lane for each partition.
+            places.rewind();
             sent.repeat(1);
             self.stream = find_leader(plan, &route.brokers, places.lane.leader)?;
             self.reader = Reader::of(&self.stream, REPLY_BUFFER_BYTES)?;
@@ -150,6 +149,6 @@ impl<'a> Producer<'a> {
         let arrived = self.reader.await_frame();
         let frame = arrived.and_then(|()| Frame::begin(&mut self.reader, self.job.form));
         let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        read_answers(frame, id, places, sent)
+        places.read_answers(frame, id, sent)
     }
 }

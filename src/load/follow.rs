@@ -1,22 +1,27 @@
-//! Follows a partition's leader: finds the new one when the old one is gone, or leads no more.
+//! Follows the leaders of partitions: finds the new ones when the old one is gone, or leads no
+//! more.
 //!
-//! A producer that does so has a connection of its own for each partition. What was not answered it
-//! sends again, in the same order and with the same numbers, so that a broker that has it already
-//! knows it.
+//! A producer resends what was not answered, in the same order and with the same sequence numbers,
+//! so that a broker recognises the batches that it already has. If the partitions of one connection
+//! now have several leaders, its producer or consumer is split into one for each of them.
 
+use std::collections::{BTreeMap, HashMap};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::admin::{Admin, EARLIEST, LATEST, LEADERS_WITHIN, LOOK_EVERY, address_of};
+use super::admin::{Admin, EARLIEST, LATEST, LEADERS_WITHIN, LOOK_EVERY, address_of, chunks};
 use super::records::KeySpread;
 use super::route::{Global, Lane, Numbering, Route};
 use super::sender::{Job, REPLY_WITHIN, connect_within, set_timeout};
 use super::{LoadError, Plan};
 use crate::wire::ErrorCode;
 
-/// A leader that is silent for this long is looked for anew: it may have been replaced.
+/// A leader that is silent for this long is looked up again: it may have been replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// The same for a connection with many partitions. A broker with thousands of them can take
+/// seconds to respond, and resent requests would add to its load.
+const SHARED_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// What an idempotent producer may have in flight in one partition: brokers remember as many.
 pub const IN_FLIGHT_MAX: usize = 5;
 /// Short, as it is part of the gap that is measured.
@@ -30,7 +35,7 @@ const TROUBLE_MAX: Duration = Duration::from_secs(30);
 
 impl Admin {
     /// As `route`, with each partition as if it had a leader for itself.
-    pub(super) fn followed_route(
+    pub(super) fn route_by_partition(
         &mut self,
         plan: &Plan,
         spread: Option<&KeySpread>,
@@ -44,31 +49,63 @@ impl Admin {
         Ok(route.among(by_leader.brokers))
     }
 
-    /// Who leads this partition now, as far as this broker knows.
-    fn leader(&mut self, plan: &Plan, partition: Global) -> Result<SocketAddr, LoadError> {
+    /// Groups `partitions` by their current leader, as far as this broker knows, and connects to
+    /// each leader.
+    fn connect_leaders(
+        &mut self,
+        plan: &Plan,
+        partitions: &[Global],
+    ) -> Result<Vec<LeaderConnection>, LoadError> {
         let numbering = Numbering::of(plan);
-        let topic = numbering.topic_of(partition);
-        let index = numbering.within_topic(partition) as i32;
-        let known = self.describe(plan, topic..topic + 1)?;
-        let mut partitions = known.topics.iter().flat_map(|it| &it.partitions);
-        let leader = partitions.find(|it| it.partition_index == index);
-        let broker = known
-            .brokers
-            .iter()
-            .find(|it| leader.is_some_and(|leader| leader.leader_id == it.node_id));
-        let broker = broker.ok_or(LoadError::Refused {
-            request: "Metadata",
-            code: ErrorCode::LeaderNotAvailable as i16,
-        })?;
-        address_of(broker.host.as_str(), broker.port as u16)
+        let topics = || partitions.iter().map(|it| numbering.topic_of(*it));
+        let (first, last) = (topics().min().unwrap_or(0), topics().max().unwrap_or(0));
+        let (mut leaders, mut brokers) = (HashMap::new(), Vec::new());
+        for some in chunks(last + 1 - first) {
+            let described = self.describe(plan, first + some.start..first + some.end)?;
+            for topic in &described.topics {
+                let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
+                let number = numbering.topic_named(name.as_bytes());
+                for partition in &topic.partitions {
+                    let global = numbering.global(number, partition.partition_index as u32);
+                    leaders.insert(global, partition.leader_id);
+                }
+            }
+            brokers = described.brokers;
+        }
+        let mut by_leader: BTreeMap<_, Vec<Global>> = BTreeMap::new();
+        for partition in partitions {
+            let leader = leaders.get(partition);
+            let broker = brokers.iter().position(|it| Some(&it.node_id) == leader);
+            let broker = broker.ok_or(LoadError::Refused {
+                request: "Metadata",
+                code: ErrorCode::LeaderNotAvailable as i16,
+            })?;
+            by_leader.entry(broker).or_default().push(*partition);
+        }
+        let connect = |(broker, partitions): (usize, Vec<Global>)| {
+            let address = address_of(brokers[broker].host.as_str(), brokers[broker].port as u16)?;
+            let stream = connect_within(address, ANSWER_WITHIN)?;
+            set_timeout(&stream, reply_within(plan))?;
+            Ok(LeaderConnection { partitions, stream })
+        };
+        by_leader.into_iter().map(connect).collect()
     }
+}
+
+/// A connection to the current leader of some partitions.
+pub struct LeaderConnection {
+    pub partitions: Vec<Global>,
+    pub stream: TcpStream,
 }
 
 /// The longest silence of a broker that owes an answer.
 pub fn reply_within(plan: &Plan) -> Duration {
-    match plan.follows() {
-        true => SILENCE_MAX,
-        false => REPLY_WITHIN,
+    if plan.has_lane_per_partition() {
+        SILENCE_MAX
+    } else if plan.follows() {
+        SHARED_SILENCE_MAX
+    } else {
+        REPLY_WITHIN
     }
 }
 
@@ -80,12 +117,13 @@ pub fn goes_on(plan: &Plan, error: &LoadError, silence: Duration) -> bool {
 
 /// A producer's first connection. The leader may have changed since the route was made.
 pub fn connect_lane(job: &Job<'_>, lane: Lane) -> Result<TcpStream, LoadError> {
-    // In the route of a plan that follows leaders, a leader's index is its only partition.
-    connect_leader(job, job.route.address(lane), lane.leader)
+    let first = job.route.turn(lane, 0).partition;
+    connect_leader(job, job.route.address(lane), first)
 }
 
 /// A connection to `address`, which led `partition` last, or to the new leader if that fails and
-/// the plan follows leaders.
+/// the plan follows leaders. If other partitions of the caller have moved elsewhere, it learns that
+/// from the first response.
 pub fn connect_leader(
     job: &Job<'_>,
     address: SocketAddr,
@@ -105,19 +143,29 @@ pub fn find_leader(
     brokers: &[SocketAddr],
     partition: Global,
 ) -> Result<TcpStream, LoadError> {
+    let found = find_leaders(plan, brokers, &[partition])?.pop();
+    let found = found.ok_or(LoadError::Reply("a partition without a leader"))?;
+    Ok(found.stream)
+}
+
+/// Waits until each of `partitions` has a leader that accepts a connection. Returns one connection
+/// for each leader.
+pub fn find_leaders(
+    plan: &Plan,
+    brokers: &[SocketAddr],
+    partitions: &[Global],
+) -> Result<Vec<LeaderConnection>, LoadError> {
     let begun = Instant::now();
-    let mut turn = partition as usize;
+    let mut turn = partitions.first().map_or(0, |it| *it as usize);
     loop {
-        // At first, too: who has just refused may be named for a moment longer.
+        // Also before the first attempt: the old leader may be named for a moment longer.
         thread::sleep(RETRY_WAIT);
-        // The next, for the last one may be gone, or cut off from the others.
+        // Another broker each time, as the last one may be gone or cut off from the others.
         turn += 1;
-        let guide = Admin::connect_within(brokers[turn % brokers.len()], ANSWER_WITHIN);
-        let leader = guide.and_then(|mut guide| guide.leader(plan, partition));
-        match leader.and_then(|address| connect_within(address, ANSWER_WITHIN)) {
+        let admin = Admin::connect_within(brokers[turn % brokers.len()], ANSWER_WITHIN);
+        match admin.and_then(|mut admin| admin.connect_leaders(plan, partitions)) {
             Err(error) if error.may_pass() && begun.elapsed() < TROUBLE_MAX => {}
-            Err(error) => return Err(error),
-            Ok(stream) => return set_timeout(&stream, SILENCE_MAX).map(|()| stream),
+            found => return found,
         }
     }
 }

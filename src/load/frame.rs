@@ -6,7 +6,7 @@ use super::Plan;
 use super::batch::{BatchShape, Identity, ProducerId};
 use super::form::Form;
 use super::mixed::Mixed;
-use super::route::Lane;
+use super::places::Places;
 use super::sender::Job;
 
 const PRODUCE: i16 = 0;
@@ -22,17 +22,16 @@ pub enum Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    /// For one lane: `batches` of its partitions in a request, `count` requests in a send, from
-    /// an idempotent producer if it has an id.
+    /// For the producer at `places`: `count` requests in a send, idempotent if it has an id.
     pub fn new(
         job: &Job<'a>,
-        lane: Lane,
-        batches: u32,
+        places: &Places<'_>,
         producer: Option<ProducerId>,
         count: usize,
     ) -> Self {
+        let batches = places.request_batches() as u32;
         if job.plan.is_mixed() {
-            Self::Mixed(Mixed::new(job, lane, batches, producer, count))
+            Self::Mixed(Mixed::new(job, places, batches, producer, count))
         } else {
             Self::Equal(Frames::new(
                 job.cargo.shape(),
@@ -42,6 +41,13 @@ impl<'a> Encoder<'a> {
                 producer,
                 count,
             ))
+        }
+    }
+
+    pub fn producer(&self) -> Option<ProducerId> {
+        match self {
+            Self::Equal(it) => it.producer,
+            Self::Mixed(it) => it.producer,
         }
     }
 
@@ -88,7 +94,7 @@ pub struct Frames<'a> {
     slots: Vec<Slot>,
     /// Which batch every slot of every request holds now.
     holds: Vec<Identity>,
-    is_idempotent: bool,
+    producer: Option<ProducerId>,
 }
 
 #[derive(Clone, Copy)]
@@ -128,7 +134,7 @@ impl<'a> Frames<'a> {
             request_bytes,
             slots,
             holds,
-            is_idempotent: producer.is_some(),
+            producer,
         }
     }
 
@@ -152,7 +158,7 @@ impl<'a> Frames<'a> {
                 .copy_from_slice(&partition.to_be_bytes());
             let batch = &mut request[slot.batch_at..slot.batch_at + batch_bytes];
             self.shape.patch(batch, *held, identity);
-            if self.is_idempotent {
+            if self.producer.is_some() {
                 self.shape
                     .patch_sequence(batch, held.number, identity.number);
             }

@@ -203,6 +203,15 @@ impl Reading {
             .example(|| format!("partition {partition}: offset {offset} where {expected} was due"));
     }
 
+    /// Moves the state of some streams to a reading that continues them. Both are judged together,
+    /// after `absorb`.
+    pub fn split_off(&mut self, is_moved: impl Fn(u32) -> bool) -> Self {
+        Self {
+            streams: self.streams.extract_if(|it, _| is_moved(*it)).collect(),
+            ..Self::default()
+        }
+    }
+
     pub fn absorb(&mut self, other: Self) {
         self.verdict.absorb(other.verdict);
         self.streams.extend(other.streams);

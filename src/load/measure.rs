@@ -213,6 +213,16 @@ impl<'a> Tally<'a> {
         }
     }
 
+    /// An empty tally for a worker that takes over some partitions. Its silence counts from the last
+    /// reply to this one.
+    pub fn fork(&self) -> Self {
+        Self {
+            shown_ns: self.shown_ns,
+            reply_ns: self.reply_ns,
+            ..Self::new(self.shared, self.meter)
+        }
+    }
+
     /// Counts a reply with `records` in `bytes` of batches. Returns whether its latency counts. It
     /// does after the end too: the request was sent before, and a stall must not hide there.
     pub fn reply(&mut self, now_ns: u64, records: u64, bytes: u64) -> bool {

@@ -1,10 +1,11 @@
-//! Produce requests whose batches differ in shape or topic: put together anew for every send.
+//! Produce requests whose batches differ in shape or topic: encoded again for every send.
 
 use super::batch::ProducerId;
 use super::cargo::{Cargo, Packs};
 use super::form::Form;
 use super::frame::{CORRELATION_AT, Load, push_produce_head, set_length};
-use super::route::{Lane, Numbering};
+use super::places::Places;
+use super::route::Numbering;
 use super::sender::{Job, stream_of};
 
 pub struct Mixed<'a> {
@@ -12,7 +13,7 @@ pub struct Mixed<'a> {
     pub capacity: usize,
     cargo: &'a Cargo,
     packs: Packs,
-    producer: Option<ProducerId>,
+    pub producer: Option<ProducerId>,
     numbering: Numbering,
     /// By topic.
     names: Vec<String>,
@@ -26,15 +27,16 @@ pub struct Mixed<'a> {
 impl<'a> Mixed<'a> {
     pub fn new(
         job: &Job<'a>,
-        lane: Lane,
+        places: &Places<'_>,
         batches: u32,
         producer: Option<ProducerId>,
         capacity: usize,
     ) -> Self {
         let plan = job.plan;
-        let streams: Vec<_> = (0..plan.all_partitions() as u32)
-            .filter(|it| job.route.leader_of(*it) == lane.leader)
-            .map(|partition| (stream_of(plan, lane.producer, partition), partition))
+        let streams: Vec<_> = places
+            .partitions()
+            .into_iter()
+            .map(|partition| (stream_of(plan, places.lane.producer, partition), partition))
             .collect();
         Self {
             bytes: Vec::new(),

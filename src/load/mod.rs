@@ -45,6 +45,7 @@ mod follow;
 mod groups;
 mod member;
 mod open;
+mod places;
 mod rate;
 mod sender;
 mod sink;

@@ -6,19 +6,20 @@ use std::collections::VecDeque;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::TcpStream;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use super::closed::read_answers;
-use super::follow::{IN_FLIGHT_MAX, connect_lane, find_leader, goes_on, reply_within};
+use super::follow::{IN_FLIGHT_MAX, connect_lane, find_leaders, goes_on, reply_within};
 use super::frame::Encoder;
 use super::measure::{Latencies, Phase, Tally, latencies};
+use super::places::Places;
 use super::reader::Reader;
 use super::replies::Frame;
 use super::route::{Lane, Route, Turn};
-use super::sender::{Job, Places, ProducerEnd, encoder, send};
+use super::sender::{Job, ProducerEnd, encoder, producer_id, send};
 use super::{LoadError, Plan};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
@@ -78,6 +79,11 @@ impl<'a> Schedule<'a> {
         self.start_ns.load(Ordering::Relaxed) + (stagger + each * record as f64) as u64
     }
 
+    /// When the `record`-th record of the producer at `places` is due.
+    fn own_due_ns(&self, places: &Places<'_>, record: u64) -> u64 {
+        self.due_ns(places.lane, places.record_in_lane(record))
+    }
+
     /// How many records of `lane` are due at `at_ns`.
     pub fn records_due(&self, lane: Lane, at_ns: u64) -> u64 {
         let since_first = at_ns.checked_sub(self.due_ns(lane, 0));
@@ -99,59 +105,133 @@ impl<'a> Schedule<'a> {
 /// What the sending and the receiving half of one producer share.
 #[derive(Default)]
 struct Halves {
-    /// The first record of each request that is not answered yet, and its correlation id.
+    /// The first record of each request that is not answered yet.
     in_flight: Mutex<VecDeque<u64>>,
     sender_done: AtomicBool,
     receiver_failed: AtomicBool,
 }
 
+/// Drives a lane until the run stops or the lane has sent its quota. A failure ends the run.
 pub fn produce(job: &Job<'_>, schedule: &Schedule<'_>, lane: Lane) -> ProducerEnd {
-    let mut tally = Tally::new(job.shared, &job.shared.produced);
-    // The sender stamps batches, the receiver notes promises: both go through the same places.
-    let mut promised = Places::new(job, lane);
-    let failure = produce_to_leaders(job, schedule, &mut promised, &mut tally).err();
-    ProducerEnd {
-        side: tally.finish(),
-        streams: promised.into_streams(),
-        failure,
+    let tally = Tally::new(job.shared, &job.shared.produced);
+    let promised = Places::new(job, lane);
+    match connect_lane(job, lane).and_then(|stream| Ok((stream, producer_id(job)?))) {
+        Ok((stream, id)) => {
+            let producer = Producer {
+                job: *job,
+                frames: encoder(job, &promised, id, 1),
+                promised,
+                tally,
+                measured: 0,
+            };
+            producer.run(schedule, stream)
+        }
+        Err(error) => {
+            job.shared.enter(Phase::Stop);
+            ProducerEnd {
+                failure: Some(error),
+                ..ProducerEnd::default()
+            }
+        }
     }
 }
 
-/// To one after the other, if the plan follows them.
-fn produce_to_leaders(
-    job: &Job<'_>,
-    schedule: &Schedule<'_>,
-    promised: &mut Places<'_>,
-    tally: &mut Tally<'_>,
-) -> Result<(), LoadError> {
-    let lane = promised.lane;
-    let mut stream = connect_lane(job, lane)?;
-    let mut frames = encoder(job, lane, 1)?;
-    let mut measured = 0;
-    loop {
+/// A lane, or the part of it that has one leader.
+struct Producer<'a> {
+    job: Job<'a>,
+    frames: Encoder<'a>,
+    /// The receiving half records acknowledgements here. The sending half has a copy.
+    promised: Places<'a>,
+    tally: Tally<'a>,
+    /// How much of the quota was sent in the measured part.
+    measured: u64,
+}
+
+impl Producer<'_> {
+    /// Produces to the end. The result includes that of the parts which were split off meanwhile.
+    fn run(mut self, schedule: &Schedule<'_>, stream: TcpStream) -> ProducerEnd {
+        thread::scope(|scope| {
+            let mut parts = Vec::new();
+            let ran = self.follow(schedule, stream, |part, stream| {
+                parts.push(scope.spawn(move || part.run(schedule, stream)));
+            });
+            if ran.is_err() {
+                self.job.shared.enter(Phase::Stop);
+            }
+            let mut end = ProducerEnd {
+                side: self.tally.finish(),
+                streams: self.promised.into_streams(),
+                failure: ran.err(),
+            };
+            for part in parts {
+                end.absorb(part.join().unwrap_or_else(|_| ProducerEnd::panicked()));
+            }
+            end
+        })
+    }
+
+    /// Produces to one leader after the other, if the plan follows them. Partitions that get
+    /// another leader than the rest are given to `start`.
+    fn follow(
+        &mut self,
+        schedule: &Schedule<'_>,
+        mut stream: TcpStream,
+        mut start: impl FnMut(Self, TcpStream),
+    ) -> Result<(), LoadError> {
+        let job = self.job;
+        while self.produce_to(schedule, stream)? {
+            let partitions = self.promised.partitions();
+            let mut leaders = find_leaders(job.plan, &job.route.brokers, &partitions)?;
+            stream = leaders.remove(0).stream;
+            let (id, is_split) = (self.frames.producer(), !leaders.is_empty());
+            for leader in leaders {
+                let promised = self.promised.split_off(&leader.partitions);
+                let part = Self {
+                    job,
+                    frames: encoder(&job, &promised, id, 1),
+                    promised,
+                    tally: self.tally.fork(),
+                    measured: self.measured,
+                };
+                start(part, leader.stream);
+            }
+            if is_split {
+                self.frames = encoder(&job, &self.promised, id, 1);
+            }
+        }
+        Ok(())
+    }
+
+    /// Produces on one connection. Returns true if the producer is to continue on another.
+    fn produce_to(
+        &mut self,
+        schedule: &Schedule<'_>,
+        stream: TcpStream,
+    ) -> Result<bool, LoadError> {
+        let (job, promised, tally) = (&self.job, &mut self.promised, &mut self.tally);
         let halves = Halves::default();
         let sending = Sending {
             stream,
-            frames: &mut frames,
+            frames: &mut self.frames,
             places: promised.again(),
-            measured: &mut measured,
+            measured: &mut self.measured,
         };
-        let ran = run_halves(job, schedule, sending, &halves, promised, tally);
-        let unanswered = lock(&halves.in_flight).len();
-        match ran {
+        match run_halves(job, schedule, sending, &halves, promised, tally) {
             Err(error) if goes_on(job.plan, &error, tally.silence()) => {}
-            ran => return ran,
+            ran => return ran.map(|()| false),
         }
         if job.shared.phase() == Phase::Stop && job.quota.is_none() {
-            let records = job.request_records(lane);
-            let unsent = (promised.answers() * records, records);
+            let first = promised.answers() * u64::from(job.cargo.records);
+            let unsent = (first, promised.request_records());
             tally.silent_until(job.shared.now_ns());
-            count_unsent(schedule, lane, unsent, job.shared.stopped_ns(), tally);
-            return Ok(());
+            let due_ns = |record| schedule.own_due_ns(promised, record);
+            count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
+            return Ok(false);
         }
-        tally.repeat(unanswered);
-        measured -= measured.min(unanswered as u64 * job.request_records(lane));
-        stream = find_leader(job.plan, &job.route.brokers, lane.leader)?;
+        let unanswered = lock(&halves.in_flight).len() as u64;
+        tally.repeat((unanswered * promised.request_batches()) as usize);
+        self.measured -= self.measured.min(unanswered * promised.request_quota());
+        Ok(true)
     }
 }
 
@@ -163,7 +243,6 @@ fn run_halves(
     promised: &mut Places<'_>,
     tally: &mut Tally<'_>,
 ) -> Result<(), LoadError> {
-    let lane = promised.lane;
     let receiving = sending
         .stream
         .try_clone()
@@ -178,10 +257,10 @@ fn run_halves(
         received?;
         let sent = sent?;
         tally.slips(&sent.slips);
-        let records = job.request_records(lane);
         if job.quota.is_none() {
-            let stopped = job.shared.stopped_ns();
-            count_unsent(schedule, lane, (sent.next, records), stopped, tally);
+            let unsent = (sent.next, promised.request_records());
+            let due_ns = |record| schedule.own_due_ns(promised, record);
+            count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
         }
         Ok(())
     })
@@ -207,16 +286,15 @@ struct Sent {
 /// have waited since they were due, and that counts. `unsent` is the first of them, and how many
 /// leave together.
 fn count_unsent(
-    schedule: &Schedule<'_>,
-    lane: Lane,
+    due_ns: impl Fn(u64) -> u64,
     unsent: (u64, u64),
     stopped_ns: u64,
     tally: &mut Tally<'_>,
 ) {
     let (mut first, together) = unsent;
-    while schedule.due_ns(lane, first + together - 1) < stopped_ns {
+    while due_ns(first + together - 1) < stopped_ns {
         for record in first..first + together {
-            tally.latency(stopped_ns - schedule.due_ns(lane, record), 1);
+            tally.latency(stopped_ns - due_ns(record), 1);
         }
         first += together;
     }
@@ -235,14 +313,13 @@ fn send_by_schedule(
         mut places,
         measured,
     } = sending;
-    let lane = places.lane;
     let mut slips = latencies(2);
     let mut next_id = 0;
-    let records = job.request_records(lane);
-    let mut first = places.answers() * records;
+    let records = places.request_records();
+    let mut first = places.answers() * u64::from(job.cargo.records);
     let result = loop {
         // A request leaves when its last record is due: filling a batch is part of waiting.
-        let due = schedule.due_ns(lane, first + records - 1);
+        let due = schedule.own_due_ns(&places, first + records - 1);
         if !sleep_until(job, due) || job.quota.is_some_and(|quota| *measured >= quota) {
             break Ok(());
         }
@@ -251,7 +328,7 @@ fn send_by_schedule(
         }
         slips.saturating_record(job.shared.now_ns().saturating_sub(due));
         if job.shared.phase() == Phase::Measure {
-            *measured += records;
+            *measured += places.request_quota();
         }
         lock(&halves.in_flight).push_back(first);
         let sent = send(&mut stream, frames, &mut places, &mut next_id);
@@ -318,7 +395,7 @@ fn receive(
         }
         let frame = Frame::begin(&mut reader, job.form);
         let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        let good = read_answers(frame, reply_id, places, tally)?;
+        let good = places.read_answers(frame, reply_id, tally)?;
         reply_id = reply_id.wrapping_add(1);
         let Some(first) = lock(&halves.in_flight).pop_front() else {
             return Err(LoadError::Reply("an answer without a request"));
@@ -328,10 +405,26 @@ fn receive(
         let records = good * u64::from(job.cargo.records);
         let bytes = good * job.cargo.batch_bytes;
         if tally.reply(now, records, bytes) {
-            for record in first..first + records {
-                let due = schedule.due_ns(places.lane, record);
-                tally.latency(now.saturating_sub(due), 1);
-            }
+            count_latencies(job, schedule, places, first..first + records, now, tally);
+        }
+    }
+}
+
+/// Counts the latencies of a producer's `records`, which are whole batches acknowledged at `now_ns`.
+fn count_latencies(
+    job: &Job<'_>,
+    schedule: &Schedule<'_>,
+    places: &Places<'_>,
+    records: Range<u64>,
+    now_ns: u64,
+    tally: &mut Tally<'_>,
+) {
+    let each = job.cargo.records;
+    for first in records.step_by(each as usize) {
+        let first = places.record_in_lane(first);
+        for record in first..first + u64::from(each) {
+            let due = schedule.due_ns(places.lane, record);
+            tally.latency(now_ns.saturating_sub(due), 1);
         }
     }
 }
@@ -417,7 +510,12 @@ mod tests {
         let stopped = schedule.due_ns(lane, 0) + 1_005_500_000;
 
         // Requests of ten: the last that was due whole ended with record 999.
-        count_unsent(&schedule, lane, (500, 10), stopped, &mut tally);
+        count_unsent(
+            |it| schedule.due_ns(lane, it),
+            (500, 10),
+            stopped,
+            &mut tally,
+        );
 
         let latencies = tally.finish().latencies;
         assert_eq!(latencies.len(), 500);

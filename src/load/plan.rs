@@ -16,8 +16,8 @@ const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// More than any cluster has brokers.
 const REPLICAS_MAX: u16 = 1_000;
 
-/// Producers that follow leaders have a connection for each partition, and so at most 256 of them.
-const FOLLOWED_MAX: u64 = 256;
+/// Up to this number of producers times partitions, each partition has a connection of its own.
+const PARTITION_LANES_MAX: u64 = 256;
 
 /// The default of Kafka's producer.
 const LINGER: Duration = Duration::from_millis(5);
@@ -173,6 +173,14 @@ impl Plan {
         self.is_replicated() && self.obstacle_to_following().is_none()
     }
 
+    /// Whether a producer has a connection for each partition, so that the stall of every partition
+    /// is measured by itself. Otherwise it has one for each leader.
+    pub(super) fn has_lane_per_partition(&self) -> bool {
+        let lanes = u64::from(self.producers) * self.all_partitions();
+        // An end-to-end run uses only its first lane.
+        self.follows() && (lanes <= PARTITION_LANES_MAX || self.workload == Workload::EndToEnd)
+    }
+
     /// Whether a partition can get another leader when its broker fails.
     pub(super) fn is_replicated(&self) -> bool {
         self.replicas > 1
@@ -186,8 +194,6 @@ impl Plan {
             Some("the producers are not idempotent")
         } else if has_window && self.in_flight as usize > IN_FLIGHT_MAX {
             Some("more than 5 requests are in flight")
-        } else if u64::from(self.producers) * self.all_partitions() > FOLLOWED_MAX {
-            Some("producers times partitions is more than 256")
         } else {
             None
         }
@@ -224,7 +230,7 @@ impl Plan {
     }
 
     /// On average over this number of leaders. A request has at most one batch for each partition
-    /// of its leader: just one, if producers follow leaders.
+    /// of its leader: just one, if each partition has its own lane.
     pub(super) fn batches_per_request(&self, leaders: usize) -> f64 {
         let partitions = self.all_partitions() as f64 / leaders as f64;
         f64::from(self.request_batches).min(partitions)

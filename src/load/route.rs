@@ -193,6 +193,11 @@ impl Route {
             .max(1)
     }
 
+    /// The number of batches after which the order of a lane's partitions repeats.
+    pub fn round(&self, lane: Lane) -> u64 {
+        self.order(lane.leader).len() as u64
+    }
+
     /// The partition that is next after `sent` batches of this lane.
     pub fn turn(&self, lane: Lane, sent: u64) -> Turn {
         let order = self.order(lane.leader);

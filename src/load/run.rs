@@ -128,8 +128,8 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
     let made = admin.create_topics(plan).map(|()| making.elapsed());
     let mut brokers = vec![plan.address];
     let ran = made.and_then(|made_in| {
-        let route = match plan.follows() {
-            true => admin.followed_route(plan, spread.as_ref())?,
+        let route = match plan.has_lane_per_partition() {
+            true => admin.route_by_partition(plan, spread.as_ref())?,
             false => admin.route(plan, spread.as_ref())?,
         };
         brokers.clone_from(&route.brokers);

@@ -1,4 +1,4 @@
-//! What all kinds of producers share: the connection, the place in each stream, the promises.
+//! What all kinds of producers share: their job, connections and requests.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -8,17 +8,15 @@ use std::time::Duration;
 use socket2::SockRef;
 
 use super::admin::{Admin, greet};
-use super::batch::Identity;
+use super::batch::ProducerId;
 use super::cargo::Cargo;
-use super::error::may_pass;
 use super::follow::ask_cluster;
 use super::form::Form;
-use super::frame::{Encoder, Load};
-use super::ledger::NOT_ACKNOWLEDGED;
+use super::frame::Encoder;
 use super::measure::{Shared, Side};
 use super::open::Schedule;
-use super::replies::Produced;
-use super::route::{Global, Lane, Numbering, Route, Turn};
+use super::places::Places;
+use super::route::{Global, Lane, Route};
 use super::{LoadError, Plan};
 use crate::base::limits::LOCAL_CONGESTION_CONTROL;
 
@@ -63,98 +61,19 @@ pub struct ProducerEnd {
     pub failure: Option<LoadError>,
 }
 
-/// A lane's place in its streams, and what it was promised.
-pub struct Places<'a> {
-    pub lane: Lane,
-    plan: &'a Plan,
-    route: &'a Route,
-    /// Batches sent so far.
-    sent: u64,
-    /// And those that were answered.
-    answers: u64,
-    /// Per partition, the base offset of each batch, in the order of their numbers.
-    acknowledged: Vec<Vec<i64>>,
-}
+impl ProducerEnd {
+    /// Adds the results of a producer that took over some of this one's partitions.
+    pub fn absorb(&mut self, other: Self) {
+        self.side.absorb(&other.side);
+        self.streams.extend(other.streams);
+        self.failure = self.failure.take().or(other.failure);
+    }
 
-impl<'a> Places<'a> {
-    pub fn new(job: &Job<'a>, lane: Lane) -> Self {
+    pub fn panicked() -> Self {
         Self {
-            lane,
-            plan: job.plan,
-            route: job.route,
-            sent: 0,
-            answers: 0,
-            acknowledged: vec![Vec::new(); job.plan.all_partitions() as usize],
+            failure: Some(LoadError::Panicked),
+            ..Self::default()
         }
-    }
-
-    pub fn numbering(&self) -> Numbering {
-        Numbering::of(self.plan)
-    }
-
-    pub fn next_load(&mut self) -> Load {
-        let Turn { partition, number } = self.route.turn(self.lane, self.sent);
-        self.sent += 1;
-        let stream = stream_of(self.plan, self.lane.producer, partition);
-        Load {
-            partition,
-            identity: Identity { stream, number },
-        }
-    }
-
-    /// The places of a sender that goes on after the last answer.
-    pub fn again(&self) -> Self {
-        Self {
-            lane: self.lane,
-            plan: self.plan,
-            route: self.route,
-            sent: self.answers,
-            answers: self.answers,
-            acknowledged: Vec::new(),
-        }
-    }
-
-    /// Batches that were answered.
-    pub fn answers(&self) -> u64 {
-        self.answers
-    }
-
-    /// Whether an answer is one that makes this producer send the batch again.
-    pub fn repeats(&self, code: i16) -> bool {
-        self.plan.follows() && may_pass(code)
-    }
-
-    /// The last `count` batches are to be sent again.
-    pub fn go_back(&mut self, count: usize) {
-        self.sent -= count as u64;
-    }
-
-    /// Notes an answer; replies come in the order of requests, so it is for the oldest batch.
-    pub fn answered(&mut self, produced: Produced) -> Result<(), LoadError> {
-        let acknowledged = self
-            .acknowledged
-            .get_mut(produced.partition as usize)
-            .ok_or(LoadError::Reply(
-                "an answer for a partition that was not asked",
-            ))?;
-        let offset = if produced.code == 0 {
-            produced.base_offset
-        } else {
-            NOT_ACKNOWLEDGED
-        };
-        acknowledged.push(offset);
-        self.answers += 1;
-        Ok(())
-    }
-
-    /// The promises about this lane's partitions, by stream.
-    pub fn into_streams(self) -> HashMap<u32, Vec<i64>> {
-        let (plan, route, lane) = (self.plan, self.route, self.lane);
-        let of_lane = (0..).zip(self.acknowledged);
-        of_lane
-            .filter(|(partition, _)| route.leader_of(*partition) == lane.leader)
-            .map(|(partition, offsets)| (stream_of(plan, lane.producer, partition), offsets))
-            .collect()
     }
 }
 
@@ -190,18 +109,22 @@ pub fn set_timeout(stream: &TcpStream, within: Duration) -> Result<(), LoadError
         .map_err(LoadError::socket("setting a time-out"))
 }
 
-/// Requests ready to be stamped: as many as one send may carry. An idempotent producer asks for
-/// its id first.
-pub fn encoder<'a>(job: &Job<'a>, lane: Lane, window: usize) -> Result<Encoder<'a>, LoadError> {
-    let plan = job.plan;
-    let producer = match plan.idempotent {
-        true => Some(ask_cluster(plan, job.route, Admin::producer_id)?),
-        false => None,
-    };
-    let batches = job.route.request_batches(lane, plan.request_batches);
-    let one = job.cargo.batch_bytes as usize * batches as usize;
-    let count = (SEND_BYTES / one.max(1)).clamp(1, window);
-    Ok(Encoder::new(job, lane, batches, producer, count))
+/// Asks for a producer id if the plan's producers are idempotent.
+pub fn producer_id(job: &Job<'_>) -> Result<Option<ProducerId>, LoadError> {
+    let ask = || ask_cluster(job.plan, job.route, Admin::producer_id);
+    job.plan.idempotent.then(ask).transpose()
+}
+
+/// Requests ready to be stamped: as many as one send may carry.
+pub fn encoder<'a>(
+    job: &Job<'a>,
+    places: &Places<'_>,
+    producer: Option<ProducerId>,
+    window: usize,
+) -> Encoder<'a> {
+    let one = job.cargo.batch_bytes * places.request_batches();
+    let count = (SEND_BYTES / one.max(1) as usize).clamp(1, window);
+    Encoder::new(job, places, producer, count)
 }
 
 /// Makes `count` requests carry the next batches.

@@ -64,6 +64,23 @@ impl<'a> Sink<'a> {
         }
     }
 
+    /// Moves some of the partitions, given in ascending order, to a new sink.
+    pub fn split_off(&mut self, partitions: &[u32]) -> Self {
+        let all = self.job.plan.all_partitions() as u32;
+        let is_moved = |partition: u32| partitions.binary_search(&partition).is_ok();
+        let (moved, kept) = self.places.iter().partition(|it| is_moved(it.partition));
+        let mut reading = std::mem::take(&mut self.reading);
+        let part = Self {
+            reading: reading.split_off(|stream| is_moved(stream % all)),
+            ..Self::new(&self.job, moved)
+        };
+        *self = Self {
+            reading,
+            ..Self::new(&self.job, kept)
+        };
+        part
+    }
+
     pub fn is_complete(&self) -> bool {
         self.places.iter().all(Place::is_done)
     }

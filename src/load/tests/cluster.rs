@@ -190,3 +190,48 @@ fn a_stall_until_the_end_of_an_open_loop_is_a_missed_rate() {
         outcome.rate_kept
     );
 }
+
+/// Too many partitions for a connection to each. Those of one connection get different leaders,
+/// several times.
+#[test]
+fn every_workload_follows_the_leaders_of_many_partitions() {
+    let shapes = [(1, 300, 1), (1, 300, 40), (3, 100, 7), (1, 300, 100)];
+    let open_loops = [(Workload::Produce, false), (Workload::Both, true)];
+    let runs = WORKLOADS.map(|it| (it, None)).into_iter();
+    for (workload, rate) in runs.chain(open_loops.map(|it| (it, Some(100_000)))) {
+        for (topics, partitions, request_batches) in shapes {
+            let stub = Stub::of_brokers(3, Lie::Scatter(700));
+            let plan = Plan {
+                topics,
+                partitions,
+                request_batches,
+                rate,
+                fill: ByteCount::mib(2),
+                length: Length::Records(18_000),
+                ..plan(&stub, workload)
+            };
+
+            let outcome = check_holds(&plan);
+
+            assert_eq!(outcome.guarantees.unwrap().leaders_not_followed, None);
+            let is_produce = workload.0 == Workload::Produce;
+            assert!(!is_produce || outcome.produced.repeated > 0, "{plan:?}");
+            for group in &outcome.groups {
+                assert_eq!(group.read, outcome.verdict.acknowledged, "{plan:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn readers_of_many_partitions_follow_leaders_that_move_after_the_topic_was_filled() {
+    for joins in [false, true] {
+        // The check of the filled topic takes one fetch of each partition.
+        let stub = Stub::of_brokers(3, Lie::ElectAtFetch(350));
+        let mut plan = plan(&stub, (Workload::Consume, joins));
+        (plan.partitions, plan.fill) = (300, ByteCount::kib(600));
+        plan.length = Length::Records(20_000);
+
+        check_holds(&plan);
+    }
+}

@@ -57,6 +57,8 @@ pub enum Lie {
     Refuse(u64),
     /// No lie: from this batch on each partition is led by the broker after the one that led it.
     Elect(u64),
+    /// No lie: after every so many batches, the partitions of each broker get different leaders.
+    Scatter(u64),
     /// No lie: keeps the batch, and closes the connection without an answer.
     HangUp(u64),
     /// Refuses every batch with MESSAGE_TOO_LARGE.
@@ -281,6 +283,9 @@ impl World {
     }
 
     fn leader(&self, partition: i32) -> usize {
+        if let Lie::Scatter(every) = self.lie {
+            return (partition as usize >> (self.batches / every % 3)) % self.ports.len();
+        }
         let elected = matches!(self.lie, Lie::Elect(at) if at <= self.batches)
             || matches!(self.lie, Lie::ElectAtFetch(at) if at <= self.fetched);
         (partition as usize + usize::from(elected)) % self.ports.len()
