@@ -220,7 +220,8 @@ fn only_runtime_touches_the_system() {
 fn every_module_that_logs_is_a_logger_and_so_is_what_is_above_it() {
     let says_something = |source: &&source::Source| {
         let mut lines = source.code.lines();
-        lines.any(|line| says(line, "tracing") && line.contains('!'))
+        let is_test = source.path.contains("/tests/");
+        !is_test && lines.any(|line| says(line, "tracing") && line.contains('!'))
     };
     let mut expected = BTreeSet::new();
     for source in rust_files("src").iter().filter(says_something) {

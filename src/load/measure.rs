@@ -213,8 +213,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// An empty tally for a worker that takes over some partitions. Its silence counts from the last
-    /// reply to this one.
+    /// An empty tally for a worker that takes over some partitions. Its silence counts from the
+    /// last reply to this one.
     pub fn fork(&self) -> Self {
         Self {
             shown_ns: self.shown_ns,

@@ -410,7 +410,7 @@ fn receive(
     }
 }
 
-/// Counts the latencies of a producer's `records`, which are whole batches acknowledged at `now_ns`.
+/// Counts the latencies of a producer's `records`, whole batches acknowledged at `now_ns`.
 fn count_latencies(
     job: &Job<'_>,
     schedule: &Schedule<'_>,

@@ -11,6 +11,8 @@
 //! - The marker of a transaction, for as long as a batch of that is left, and then as a tombstone.
 //! - The last batch of each producer, for its sequence numbers, and the last of all, so that
 //!   readers get to the end; without records, if it has lost them.
+//! - Likewise the last five batches of an idempotent producer. It may still resend them, to a
+//!   leader that has fetched the partition after compaction.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -180,6 +182,8 @@ pub struct Task {
     pub aborted: Vec<Aborted>,
     /// Where the last batch of each producer begins.
     pub last_batches: HashSet<Offset>,
+    /// Where each batch begins that the partition remembers, to recognise it if it is resent.
+    pub recent_batches: HashSet<Offset>,
 }
 
 /// A round over one partition.
@@ -334,7 +338,11 @@ impl Round {
             Ok(Thinned::Same) => Fate::Stays,
             Ok(Thinned::Fewer(payload)) => Fate::Changes(payload),
             Ok(Thinned::Empty) => {
-                let is_needed = self.task.last_batches.contains(&slice.head.first.into())
+                let first = slice.head.first.into();
+                // No batch of a transaction is resent once the transaction has ended.
+                let may_be_resent =
+                    !header.is_transactional() && self.task.recent_batches.contains(&first);
+                let is_needed = (may_be_resent || self.task.last_batches.contains(&first))
                     && !is_planted("last batch of a producer dropped");
                 match bare(&slice.payload).ok().filter(|_| is_needed || is_last) {
                     Some(payload) => Fate::Changes(payload),

@@ -349,10 +349,11 @@ fn records_that_were_deleted_before_or_meanwhile_leave_no_gap_and_no_old_record(
 }
 
 #[test]
-fn a_producers_last_batch_stays_without_its_records() {
+fn the_last_five_batches_of_a_producer_stay_without_their_records() {
     let mut log = Compacted::new(&[]);
-    log.write(BatchBuilder::new().producer(9, 0, 0), &[1, 2]);
-    log.write(BatchBuilder::new().producer(9, 0, 2), &[1, 2]);
+    for batch in 0..7 {
+        log.write(BatchBuilder::new().producer(9, 0, 2 * batch), &[1, 2]);
+    }
     log.fill(300);
 
     log.compact(0);
@@ -360,10 +361,10 @@ fn a_producers_last_batch_stays_without_its_records() {
     let entries = log.world.entries(P);
     let kept: Vec<i64> = entries
         .iter()
-        .filter(|head| !head.is_hole() && head.first.0 < 4)
+        .filter(|head| !head.is_hole() && head.first.0 < 14)
         .map(|head| head.first.0)
         .collect();
-    assert_eq!(kept, [2]);
+    assert_eq!(kept, [4, 6, 8, 10, 12]);
 }
 
 #[test]

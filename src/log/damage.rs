@@ -17,7 +17,7 @@ use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::{History, SetNumber};
 use super::resync::{CompactionState, Resync};
-use crate::base::{Position, Ticks};
+use crate::base::{NodeId, Position, Ticks};
 use crate::journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
 use crate::runtime::FileId;
 
@@ -59,6 +59,8 @@ pub(super) struct Damage {
     pub may_send_gaps: bool,
     /// By stream and first offset. The ranges of one stream do not overlap.
     ranges: BTreeMap<(StreamId, Offset), DamagedRange>,
+    /// The ranges, by their key, of which a replica has answered that it has no copy.
+    lacking: BTreeSet<((StreamId, Offset), NodeId)>,
     /// Where the stored records end in each partition with a lost tail.
     pub lost_tails: BTreeMap<StreamId, Offset>,
     /// See `rebuild`.
@@ -236,6 +238,7 @@ impl Partitions {
         damage.ranges.retain(|(stream, _), range| {
             find(stream).is_some_and(|it| it.log_start < range.end && range.first < it.end)
         });
+        (damage.lacking).retain(|(range, _)| damage.ranges.contains_key(range));
         damage.lost_tails.retain(|stream, _| find(stream).is_some());
         damage.rebuilds.retain(|stream, _| find(stream).is_some());
         let ranges = damage.ranges.keys().map(|(stream, _)| stream);
@@ -282,6 +285,22 @@ impl Partitions {
     pub fn has_repairable_damage(&self, stream: StreamId) -> bool {
         let mut ranges = self.damage.ranges_of(stream);
         self.damage.is_incomplete(stream) || ranges.any(|it| it.status != RepairStatus::Gap)
+    }
+
+    /// Records that `node` has no copy of the damaged range that begins at `first`.
+    pub fn note_no_copy(&mut self, stream: StreamId, first: Offset, node: NodeId) {
+        self.damage.lacking.insert(((stream, first), node));
+    }
+
+    /// True if the partition has damage for which `node` has not been asked yet.
+    pub fn may_repair_from(&self, stream: StreamId, node: NodeId) -> bool {
+        let damage = &self.damage;
+        let is_open = |range: &DamagedRange| {
+            range.status != RepairStatus::Gap
+                && !damage.lacking.contains(&((stream, range.first), node))
+        };
+        // Nodes that do not know gap markers do not know repair requests either.
+        damage.may_send_gaps && damage.ranges_of(stream).any(is_open)
     }
 
     /// Records the outcome of an attempt for `from..until` of the range that holds `from`.

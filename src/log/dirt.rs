@@ -195,6 +195,7 @@ impl Partitions {
             let last = producer.batches().last()?;
             Some(last.base_offset)
         });
+        let recent_batches = partition.producers.iter().flat_map(|it| it.batches());
         let known = partition.transactions.as_ref();
         let task = Task {
             stream,
@@ -209,6 +210,7 @@ impl Partitions {
             may_forget: partition.set().is_none_or(has_all),
             aborted: known.map_or_else(Vec::new, |known| known.aborted.clone()),
             last_batches: last_batches.collect::<HashSet<Offset>>(),
+            recent_batches: recent_batches.map(|it| it.base_offset).collect(),
         };
         if let Some(compacted) = self.compacted.get_mut(&stream).filter(|_| task.may_forget) {
             compacted.forgotten = task.until;
@@ -224,9 +226,13 @@ impl Partitions {
         else {
             return Offset(0);
         };
-        let settled = journal.settled_extents(stream).last();
-        let settled = settled.map_or(Offset(0), |extent| extent.end.into());
-        compacted.forgotten.max(partition.found.min(settled))
+        // Damage stops compaction now, but earlier rounds may have gone past it.
+        let extents = journal.extents(stream);
+        let settled = extents.take_while(|it| it.1 != Reach::Later).last();
+        let settled = settled.map_or(Offset(0), |(extent, _)| extent.end.into());
+        // The output of the last rounds may be in segments that are not settled yet.
+        let before_start = partition.found.min(settled.max(compacted.until));
+        compacted.forgotten.max(before_start)
     }
 
     /// This replica of the set has all of it now, as another had compacted it.

@@ -237,12 +237,15 @@ impl Partitions {
 
     /// True if the producer has a transaction open in the partition, in this epoch: the coordinator
     /// need not be asked about its batches any more.
+    ///
+    /// The epoch must be that of a remembered batch. A truncated marker reopens its transaction
+    /// but leaves the bumped epoch (KIP-890), in which the producer begins its next transaction.
     pub fn is_in_transaction(&self, stream: StreamId, producer: i64, epoch: i16) -> bool {
         let Some(partition) = self.find(stream) else {
             return false;
         };
         let is_open = partition.open_transaction(producer).is_some();
-        is_open && partition.producers.epoch_of(producer) == Some(epoch)
+        is_open && partition.producers.has_batch_in(producer, epoch)
     }
 
     /// True if the producer was shut out of the partition: a later one has its id there.

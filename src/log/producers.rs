@@ -173,6 +173,12 @@ impl Producers {
         Some(self.list[place].epoch)
     }
 
+    /// True if a batch that the producer wrote in this epoch is remembered.
+    pub fn has_batch_in(&self, id: i64, epoch: i16) -> bool {
+        let producer = self.find(id).map(|place| &self.list[place]);
+        producer.is_ok_and(|it| it.epoch == epoch && it.last().is_some())
+    }
+
     /// The remembered batch of which `claim` is a repetition.
     pub fn repeated(&self, claim: &Claim) -> Option<Kept> {
         let producer = &self.list[self.find(claim.id).ok()?];

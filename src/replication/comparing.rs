@@ -130,7 +130,14 @@ impl Replicator {
             return;
         }
         let forgotten = |stream| seat.partitions.forgotten(seat.journal, stream);
-        self.on_compared(from, (set, epoch), compare(&own, &held, forgotten), seat);
+        let differences = compare(&own, &held, forgotten);
+        let mut discarded = differences.discarded.iter();
+        if discarded.any(|stream| seat.partitions.may_repair_from(*stream, from)) {
+            // The follower may have the only good copy. It is asked again after the repair.
+            link.sending.sets.remove(&set);
+            return;
+        }
+        self.on_compared(from, (set, epoch), differences, seat);
     }
 
     /// Tells the follower what to truncate, and begins to send what it lacks.
@@ -141,7 +148,7 @@ impl Replicator {
         Differences {
             ends,
             behind,
-            is_outlived,
+            discarded,
         }: Differences,
         seat: &ShardStorage<'_>,
     ) {
@@ -150,7 +157,7 @@ impl Replicator {
         let Some(link) = self.links.get_mut(&from) else {
             return;
         };
-        if is_outlived && may_lead {
+        if !discarded.is_empty() && may_lead {
             // It would take this node for the one that has lost records. It is asked again, until
             // the quorum has put it out.
             link.sending.sets.remove(&set);
@@ -284,8 +291,9 @@ struct Differences {
     ends: Vec<(StreamId, Offset, Offset)>,
     /// What it lacks, from where on.
     behind: BTreeMap<StreamId, Offset>,
-    /// It may have records whose deletion is forgotten: it gives up all of such a partition.
-    is_outlived: bool,
+    /// Partitions in which it may have keys whose tombstones the leader has dropped. It truncates
+    /// the whole log of these.
+    discarded: Vec<StreamId>,
 }
 
 /// `forgotten`: as `Partitions::forgotten`.
@@ -298,7 +306,7 @@ fn compare(
     let Differences {
         ends,
         behind,
-        is_outlived,
+        discarded,
     } = &mut found;
     for own in own {
         let (stream, start) = (own.stream, own.start);
@@ -314,7 +322,7 @@ fn compare(
         // Without a common offset the follower truncates the whole log, and fetches it again.
         let agreed = own.agreed_end(theirs);
         let is_old = |agreed: &Offset| theirs.start < *agreed && *agreed < forgotten(stream);
-        *is_outlived |= agreed.as_ref().is_some_and(is_old);
+        discarded.extend(agreed.filter(is_old).map(|_| stream));
         let agreed = agreed.filter(|agreed| !is_old(agreed));
         let end = agreed.unwrap_or(theirs.start.min(start));
         assert!(

@@ -189,10 +189,7 @@ impl Shard {
     }
 
     pub(super) fn enrollment(&self, config: &ClusterConfig) -> Command {
-        let peer = config
-            .peers
-            .iter()
-            .find(|peer| peer.node == self.config.node);
+        let peer = config.peer(self.config.node);
         let facts = Arc::new(NodeFacts {
             process: config.process,
             state: NodeState::Live,
@@ -213,7 +210,7 @@ impl Shard {
 
     /// The listeners as they are now. All but the first can be changed at runtime.
     pub(super) fn registered_listeners(&self, config: &ClusterConfig) -> Vec<ListenerAddress> {
-        let own = config.peers.iter().find(|it| it.node == self.config.node);
+        let own = config.peer(self.config.node);
         let host = own.map_or("", |own| &own.host);
         let first = config.listeners.first();
         let all = self.clients.listeners.addresses.listeners.iter();

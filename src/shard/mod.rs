@@ -9,7 +9,7 @@
 //! *clients* bring frames, *api* answers them; *partitions* append and read, the *coordinator* runs
 //! groups, *lending* lends records to share groups, *metadata* says who has what. Each of these is
 //! a folder with a door of its own, which keeps its own state and gets what else it needs, above
-//! all the `turn`; only `api` and `changes` know `Shard`.
+//! all the `turn`; only `api`, `changes` and `workarounds` know `Shard`.
 //! What moves several of them at once is in the files here, and so is the way of a message.
 //!
 //! A request passes through:
@@ -63,6 +63,7 @@ mod quorum;
 mod start;
 mod stop;
 mod tick;
+mod workarounds;
 
 #[cfg(test)]
 mod tests;

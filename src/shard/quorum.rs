@@ -127,6 +127,7 @@ impl Shard {
         // This would hide the second bug, if a test plants it.
         let bugs = ["an unsure leader judges", "old producer state judges"];
         seen.is_unsure = !is_current && !bugs.into_iter().any(is_planted);
+        seen.was_current = self.metadata.quorum.was_current || is_current && seen.voters.len() > 1;
         if seen == self.metadata.quorum {
             return;
         }
@@ -157,6 +158,7 @@ impl Shard {
     pub(super) fn learn_quorum(&mut self, seen: QuorumSeen) {
         let is_cut_off = seen.is_cut_off();
         self.owner.is_unsure = is_cut_off || seen.is_unsure;
+        self.owner.was_current = seen.was_current;
         self.metadata.quorum = seen;
         self.owner.cut_off(is_cut_off, &mut self.turn.outbox);
     }

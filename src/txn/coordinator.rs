@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::ask::{Answer, Ask, Caller, Id, Place, Producer, Then};
+use super::ask::{Answer, Ask, Caller, Id, Place, Producer};
 use super::config::TxnConfig;
+use super::dispatch::{accepted, first, judge};
 use super::error::TxnError;
 use super::held_up::{HeldUp, LONG_MS};
 use super::invariants::assert_transition;
@@ -102,6 +103,8 @@ pub(super) struct Entry {
 #[derive(Debug, Default)]
 pub(super) struct Shelf {
     pub is_loaded: bool,
+    /// It has replicas on other nodes, one of which may have become its leader.
+    is_shared: bool,
 }
 
 /// The coordinator of one shard.
@@ -205,9 +208,12 @@ impl Transactions {
             self.keep(id.clone(), Entry::new(partition, None));
         }
         let Some(entry) = self.entries.get_mut(&id) else {
-            return out
-                .answers
-                .push((caller, ask.refused(TxnError::InvalidMapping)));
+            return self.refuse(
+                caller,
+                partition,
+                ask.refused(TxnError::InvalidMapping),
+                out,
+            );
         };
         let verdict = match &entry.transaction {
             _ if entry.is_writing() => Ok(Verdict::Wait),
@@ -215,7 +221,7 @@ impl Transactions {
             None => first(&ask, now.wall),
         };
         match verdict {
-            Err(error) => out.answers.push((caller, ask.refused(error))),
+            Err(error) => self.refuse(caller, partition, ask.refused(error), out),
             Ok(Verdict::Known) => {
                 let known = entry.transaction.as_ref();
                 let answer = known.map_or_else(
@@ -259,15 +265,38 @@ impl Transactions {
             "{id}: a write while markers are missing"
         );
         assert_transition(&id, entry.transaction.as_ref(), next.as_ref());
+        entry.writing = Some(WriteId(self.next_write + 1));
+        let partition = entry.partition;
+        self.append(partition, (id, next, answer), out);
+    }
+
+    fn append(&mut self, partition: u32, open: Open, out: &mut Effects) {
         self.next_write += 1;
-        let write = WriteId(self.next_write);
-        entry.writing = Some(write);
+        let id = WriteId(self.next_write);
+        let records = vec![Record::of(&open.0, open.1.as_ref())];
         out.writes.push(Write {
-            id: write,
-            partition: entry.partition,
-            records: vec![Record::of(&id, next.as_ref())],
+            id,
+            partition,
+            records,
         });
-        self.writes.insert(write, (id, next, answer));
+        self.writes.insert(id, open);
+    }
+
+    /// Sends an error that is final for a producer. A deposed coordinator would derive it from
+    /// outdated state, so it is sent only after a write has been replicated, which proves that this
+    /// node still leads. The write is a tombstone of the empty id, which no producer can have.
+    fn refuse(&mut self, caller: Caller, partition: u32, refusal: Answer, out: &mut Effects) {
+        match self.shelves.get(&partition).is_some_and(|it| it.is_shared) {
+            true => self.append(partition, ("".into(), None, Some((caller, refusal))), out),
+            false => out.answers.push((caller, refusal)),
+        }
+    }
+
+    /// Notes whether the partition has replicas on other nodes.
+    pub fn set_shared(&mut self, partition: u32, is_shared: bool) {
+        if let Some(shelf) = self.shelves.get_mut(&partition) {
+            shelf.is_shared = is_shared;
+        }
     }
 
     /// The write is durable, or can not be made. Called for every write, for those of one partition
@@ -526,44 +555,5 @@ impl Transactions {
             }
         }
         self.shelves.remove(&partition);
-    }
-}
-
-/// What an id without any record becomes.
-fn first(ask: &Ask, now: WallMs) -> Result<Verdict, TxnError> {
-    match ask {
-        Ask::Begin(ask) => Ok(Verdict::Becomes(Transaction::new(ask, now))),
-        _ => Err(TxnError::InvalidMapping),
-    }
-}
-
-fn judge(known: &Transaction, ask: &Ask, now: WallMs) -> Result<Verdict, TxnError> {
-    match ask {
-        Ask::Begin(ask) => known.begin(ask, now),
-        Ask::Add {
-            producer, places, ..
-        } => known.add(*producer, places, now),
-        Ask::Verify {
-            producer, place, ..
-        } => known.verify(*producer, place),
-        Ask::End {
-            producer,
-            commits,
-            then,
-            ..
-        } => match then {
-            Then::SameEpoch => known.end(*producer, *commits, now),
-            Then::NextEpoch { fresh } => known.end_and_renew(*producer, *commits, *fresh, now),
-        },
-        Ask::Describe { .. } | Ask::List(_) => Ok(Verdict::Known),
-    }
-}
-
-/// The answer to who got what it asked for.
-fn accepted(ask: &Ask, own: &Transaction) -> Answer {
-    match ask {
-        Ask::Begin(_) => Answer::Begun(Ok(own.producer)),
-        Ask::End { .. } => Answer::Ended(Ok(own.successor())),
-        _ => Answer::Done(Ok(())),
     }
 }

@@ -22,6 +22,7 @@ pub mod error;
 
 mod transaction;
 
+mod dispatch;
 mod held_up;
 mod invariants;
 mod listing;

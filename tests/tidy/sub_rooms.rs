@@ -36,13 +36,14 @@ const DIVIDED: &[Divided] = &[
     },
     Divided {
         room: "shard",
-        face: ("Shard", "api changes"),
+        face: ("Shard", "api changes workarounds"),
         words: "timers",
         sub_rooms: &[
             ("config", ""),
             ("connection", "config"),
             ("peers", "config connection message turn"),
-            ("clients", "config connection message turn"),
+            ("workarounds", "config connection machine"),
+            ("clients", "config connection workarounds message turn"),
             ("partitions", "message turn"),
             ("metadata", "config message turn"),
             ("coordinator", "partitions message turn"),
@@ -50,7 +51,8 @@ const DIVIDED: &[Divided] = &[
             ("changes", "config message clients metadata machine"),
             (
                 "api",
-                "config connection message turn clients partitions metadata coordinator machine",
+                "config connection workarounds message turn clients partitions metadata \
+                 coordinator machine",
             ),
         ],
     },

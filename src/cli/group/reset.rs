@@ -19,15 +19,18 @@ use crate::cli::{Failure, say};
 #[derive(Args, Clone, Debug)]
 #[command(group = clap::ArgGroup::new("where").required(true).args(
     ["to_earliest", "to_latest", "to_offset", "to_datetime", "shift_by", "to_current"]
-))]
+), arg = clap::Arg::new("all_topics")
+    .long("all-topics")
+    .action(clap::ArgAction::SetTrue)
+    .conflicts_with("topic")
+    .help("Every partition in which the group has an offset. This is the default")
+)]
 pub struct Reset {
     pub group: String,
     /// The topic, or some partitions of it: orders:0,1.
     #[arg(long, value_name = "TOPIC[:PARTITION,...]")]
-    pub topic: Option<String>,
-    /// Every partition in which the group has an offset. This is the default.
-    #[arg(long, conflicts_with = "topic")]
-    pub all_topics: bool,
+    #[arg(default_value = ALL_TOPICS, hide_default_value = true)]
+    pub topic: String,
     /// To the oldest record that is kept.
     #[arg(long)]
     pub to_earliest: bool,
@@ -54,11 +57,15 @@ pub struct Reset {
     pub broker: Broker,
 }
 
+/// Stands for every topic of the group. No topic can have this name.
+const ALL_TOPICS: &str = "*";
+
 type Offsets = BTreeMap<PartitionOf, i64>;
 
 impl Reset {
     pub fn run(&self) -> Result<(), Failure> {
-        let named = self.topic.as_deref().map(parse_partitions).transpose()?;
+        let named = (self.topic != ALL_TOPICS).then(|| parse_partitions(&self.topic));
+        let named = named.transpose()?;
         let mut coordinator = Coordinator::connect(&self.broker.bootstrap_server, &self.group)?;
         let is_shared = shares::described(&mut coordinator, &self.group)?.is_some();
         let current = match is_shared {

@@ -143,6 +143,9 @@ impl Repairer {
         let retry_at = context.now.ticks + delay;
         let partitions = &mut *context.partitions;
         partitions.set_repair_status(stream, (from, range.end), status, retry_at);
+        for (node, _) in &round.offers {
+            partitions.note_no_copy(stream, range.first, *node);
+        }
         if status != range.status {
             self.report.add(event);
         }

@@ -39,7 +39,6 @@ mod quotas;
 mod topics;
 pub mod transactions;
 mod update_features;
-mod workarounds;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! What a shard keeps for the requests of its clients from turn to turn.
 
 use crate::base::Ticks;
-use crate::shard::connection::workarounds::disconnect::Disconnects;
+use crate::shard::workarounds::disconnect::Disconnects;
 use crate::wire::ApiSet;
 
 use super::calls::Calls;

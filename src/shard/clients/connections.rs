@@ -15,10 +15,10 @@ use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
 use crate::shard::connection::request_memory::RequestMemory;
 use crate::shard::connection::slots::Slot;
-use crate::shard::connection::workarounds::Workaround;
 use crate::shard::connection::{Connection, Lingering, QuotaKey, Timeout};
 use crate::shard::message::{Message, MigratingConnection};
 use crate::shard::timers::{Timer, Timers};
+use crate::shard::workarounds::Workaround;
 
 use super::reply_memory::ReplyMemory;
 

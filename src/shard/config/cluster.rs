@@ -35,4 +35,8 @@ pub struct Peer {
 impl ClusterConfig {
     /// Some editors put it at the start of a file. Secrets that differ only by it are the same.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+    pub(in crate::shard) fn peer(&self, node: NodeId) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.node == node)
+    }
 }

@@ -14,7 +14,6 @@ pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
 pub mod view;
-pub mod workarounds;
 
 pub mod outbound;
 mod steering;

@@ -57,11 +57,12 @@ impl TransactionCoordinator {
         }
     }
 
-    /// A question about an id of this shard, from any shard.
+    /// A question about an id of this shard, from any shard. `is_shared`: the id's partition has
+    /// replicas on other nodes.
     pub fn asked(
         &mut self,
         (from, token, place): (ShardId, Token, Place),
-        partition: u32,
+        (partition, is_shared): (u32, bool),
         ask: Ask,
         turn: &mut Turn,
     ) {
@@ -71,6 +72,7 @@ impl TransactionCoordinator {
             part: place.0,
         };
         self.act(turn, |own, turn, out| {
+            own.set_shared(partition, is_shared);
             own.ask(caller, partition, ask, turn.now, out);
         });
     }

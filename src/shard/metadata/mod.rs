@@ -116,8 +116,13 @@ impl MetadataCopy {
 
     /// True if another node may lead the partition by now, and this one would not know it.
     pub fn is_cut_off(&self, place: PartitionPlace) -> bool {
+        self.quorum.is_cut_off() && self.is_shared(place)
+    }
+
+    /// True if the partition has more than one replica.
+    pub fn is_shared(&self, place: PartitionPlace) -> bool {
         let set = || self.known()?.set(place.set?);
-        self.quorum.is_cut_off() && set().is_some_and(|set| set.nodes.len() > 1)
+        set().is_some_and(|set| set.nodes.len() > 1)
     }
 
     /// True if this node has the partition.

@@ -20,6 +20,9 @@ pub struct QuorumSeen {
     pub is_held_up: bool,
     /// It goes on, but may not have heard of other leaders yet: see `Peers::is_current`.
     pub is_unsure: bool,
+    /// It has been current together with other voters. Before that, as while a cluster forms, it
+    /// cannot have missed an election.
+    pub was_current: bool,
 }
 
 impl QuorumSeen {
@@ -35,6 +38,7 @@ impl QuorumSeen {
             empty: Vec::new(),
             is_held_up: quorum.is_held_up() && !is_planted("old metadata is believed"),
             is_unsure: false,
+            was_current: false,
         }
     }
 

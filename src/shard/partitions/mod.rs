@@ -95,6 +95,8 @@ pub struct Owner {
     is_cut_off: bool,
     /// Another node may lead by now: see `unless_unsure`.
     pub is_unsure: bool,
+    /// As `QuorumSeen::was_current`.
+    pub was_current: bool,
     /// This process did nothing for long, and hears by then who leads.
     doubts_until: Ticks,
     /// None until the metadata is known.
@@ -136,6 +138,7 @@ impl Owner {
             full: false,
             is_cut_off: false,
             is_unsure: false,
+            was_current: false,
             doubts_until: Ticks(0),
             retention: None,
             reported_damage: ReportedDamage::default(),
@@ -250,6 +253,12 @@ impl Owner {
     /// after such an error. So for 200 ms it sends producers away.
     pub fn slept(&mut self, now: Ticks) {
         self.doubts_until = now + NEWS_WAIT;
+    }
+
+    /// True if other nodes may have become leaders without this one knowing it yet. Its replicas
+    /// may then be outdated, so clients are not told offsets or a coordinator's state from them.
+    pub fn may_be_deposed(&self, now: Ticks) -> bool {
+        self.is_cut_off || self.is_unsure && self.was_current || now < self.doubts_until
     }
 
     /// Of several nodes too few may be in sync: who waits for them is answered in time.

@@ -70,7 +70,12 @@ impl Owner {
             }
             self.budget.queries -= 1;
             if let PartitionQuery::Offset(ask) = part.query {
-                self.find_offset(pending.reply, &part, ask, &mut turn.outbox);
+                if self.may_be_deposed(turn.now.ticks) && self.partitions.is_shared(part.stream) {
+                    let refused = Err(LogError::NotLeader);
+                    (self.acks).add_query_result(pending.reply, part.place, refused, false);
+                } else {
+                    self.find_offset(pending.reply, &part, ask, &mut turn.outbox);
+                }
                 continue;
             }
             let (found, waits) = self.run_query(&part, turn.now);

@@ -190,9 +190,13 @@ impl Peers {
             };
             is_incomplete && now.since(connection.since) >= GREETING_WAIT
         };
-        let late = self.connections.iter().filter(|(_, it)| is_late(it));
-        let late: Vec<ConnectionId> = late.map(|(id, _)| *id).collect();
-        late.into_iter().for_each(|id| self.end(id));
+        self.end_where(is_late);
+    }
+
+    fn end_where(&mut self, is_ended: impl Fn(&PeerConnection) -> bool) {
+        let ended = self.connections.iter().filter(|(_, it)| is_ended(it));
+        let ended: Vec<ConnectionId> = ended.map(|(id, _)| *id).collect();
+        ended.into_iter().for_each(|id| self.end(id));
     }
 
     /// Dials the nodes that have no link and whose backoff has passed.
@@ -211,7 +215,7 @@ impl Peers {
 
     /// `control`: the dial is for the records connection of this link.
     fn start_dial(&mut self, node: NodeId, control: Option<ConnectionId>) {
-        if let Some(peer) = self.config.peers.iter().find(|peer| peer.node == node) {
+        if let Some(peer) = self.config.peer(node) {
             self.next_ticket += 1;
             let ticket = DialTicket(self.next_ticket);
             self.dials.insert(ticket, (node, control));
@@ -389,14 +393,7 @@ impl Peers {
     pub fn forget_cluster(&mut self) {
         self.cluster = String::new();
         self.has_quorum = false;
-        let has_greeted =
-            |stage: &Stage| !matches!(stage, Stage::Accepted | Stage::Migrating { .. });
-        let greeted = self
-            .connections
-            .iter()
-            .filter(|it| has_greeted(&it.1.stage));
-        let greeted: Vec<ConnectionId> = greeted.map(|(id, _)| *id).collect();
-        greeted.into_iter().for_each(|id| self.end(id));
+        self.end_where(|it| !matches!(it.stage, Stage::Accepted | Stage::Migrating { .. }));
     }
 
     /// The node has the cluster's metadata now.

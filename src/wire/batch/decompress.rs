@@ -178,6 +178,9 @@ impl Read for Snappy {
     }
 }
 
+/// The largest window that libzstd accepts as a limit on every platform.
+const ZSTD_WINDOW_LOG_MAX: u32 = 30;
+
 /// Zstandard frames, one behind the other. One without content reads as the end.
 struct Zstd {
     decoder: DCtx<'static>,
@@ -189,7 +192,10 @@ struct Zstd {
 impl Zstd {
     fn new(body: Bytes, bytes_max: usize) -> Option<Zstd> {
         let mut decoder = DCtx::try_create()?;
-        let window_log = bytes_max.max(ZSTD_WINDOW_BYTES).ilog2();
+        let window_log = bytes_max
+            .max(ZSTD_WINDOW_BYTES)
+            .ilog2()
+            .min(ZSTD_WINDOW_LOG_MAX);
         let limit = DParameter::WindowLogMax(window_log);
         decoder.set_parameter(limit).ok()?;
         Some(Zstd {

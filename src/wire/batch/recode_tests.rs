@@ -126,3 +126,11 @@ fn what_decompresses_to_too_much_is_given_up_at_the_bound() {
         assert!((BYTES_MAX..2 * BYTES_MAX).contains(&cost), "{cost}");
     }
 }
+
+#[test]
+fn a_zstd_batch_is_read_under_the_highest_limit() {
+    let read = super::records(&sample(Codec::Zstd).build(), usize::MAX).expect("it is valid");
+
+    let expected = all(&checked(&sample(Codec::None).build())).len();
+    assert_eq!(read.filter(Result::is_ok).count(), expected);
+}

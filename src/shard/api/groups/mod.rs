@@ -183,7 +183,9 @@ impl Shard {
         if self.metadata.is_leaderless(place.shard) {
             return Err(GroupError::NotAvailable);
         }
-        let is_sole = self.metadata.is_led_here(place) && !self.metadata.is_cut_off(place);
+        let is_in_doubt = self.owner.may_be_deposed(self.turn.now.ticks);
+        let is_sole =
+            self.metadata.is_led_here(place) && !(is_in_doubt && self.metadata.is_shared(place));
         if !is_sole && !is_planted("two coordinators") {
             return Err(GroupError::NotCoordinator);
         }

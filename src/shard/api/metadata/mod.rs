@@ -31,7 +31,7 @@ use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
 use crate::runtime::{ConnectionId, ListenerId};
-use crate::shard::connection::workarounds::Workaround;
+use crate::shard::workarounds::Workaround;
 use all::Entry;
 
 /// Version 0 has no controller, and its empty list means all topics.

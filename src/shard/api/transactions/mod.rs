@@ -249,7 +249,10 @@ impl Shard {
     ) {
         if self.knows_partitions(&ask, newest) {
             let asked = (from, token, place);
-            return (self.transactions).asked(asked, partition, ask, &mut self.turn);
+            let known = self.metadata.known();
+            let home = known.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
+            let is_shared = home.is_some_and(|it| self.metadata.is_shared(it));
+            return (self.transactions).asked(asked, (partition, is_shared), ask, &mut self.turn);
         }
         let message = TxnMessage::Answer {
             token,

@@ -51,7 +51,7 @@ impl Line {
     }
 
     /// Asks, or goes on to wait for the reply to the same question.
-    pub fn ask<R: Request>(
+    pub fn ask<R: Request<Response: Debug> + Debug>(
         &mut self,
         cluster: &mut Cluster,
         request: impl FnOnce() -> R,
@@ -61,6 +61,11 @@ impl Line {
         if let Some((asked, until)) = self.asked {
             return match cluster.reply::<R>(asked) {
                 Reply::Came(response) => {
+                    tracing::trace!(
+                        "{} ms: from {:?}: {response:?}",
+                        now.0 / 1_000_000,
+                        asked.end
+                    );
                     self.asked = None;
                     Answer::Came(response)
                 }
@@ -88,7 +93,9 @@ impl Line {
             self.give_up(cluster);
             return Answer::Failed;
         };
-        let asked = cluster.ask_on(end, &request(), version);
+        let request = request();
+        tracing::trace!("{} ms: to {end:?}: {request:?}", now.0 / 1_000_000);
+        let asked = cluster.ask_on(end, &request, version);
         self.asked = Some((asked, after(cluster, REPLY_WAIT)));
         Answer::None
     }

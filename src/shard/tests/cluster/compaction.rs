@@ -6,6 +6,7 @@ use super::{Cluster, NODES, creation};
 use crate::base::plant::plant;
 use crate::base::{ShardId, Span};
 use crate::runtime::sim::logged;
+use crate::shard::tests::configs::edit_of;
 use crate::shard::tests::{fetch_of, produce_of};
 use crate::wire::batch::{BatchBuilder, BatchHeader, NewRecord, records};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
@@ -84,6 +85,14 @@ impl Cluster {
         self.send(&BatchBuilder::new().record(record).build());
     }
 
+    #[track_caller]
+    fn check_one_record_per_key(&mut self) {
+        let stream = self.place(TOPIC, 0).stream;
+        for node in 0..NODES {
+            assert_eq!(self.values_on_disk(node, stream).len(), KEYS, "node {node}");
+        }
+    }
+
     /// All that a consumer gets.
     fn consume(&mut self) -> Vec<Found> {
         let leader = self.leads();
@@ -115,19 +124,12 @@ impl Cluster {
 fn a_replica_that_is_filled_after_compaction_has_what_is_left_and_can_lead() {
     let mut cluster = Cluster::formed(91);
     cluster.create_compacted("86400000");
-    let stream = cluster.place(TOPIC, 0).stream;
     cluster.write(0..300);
     let newest: Vec<Found> = (295..300).map(|it| (it, it.to_string())).collect();
 
     cluster.pass(Span::seconds(40));
 
-    for node in 0..NODES {
-        assert_eq!(
-            cluster.values_on_disk(node, stream).len(),
-            KEYS,
-            "node {node}"
-        );
-    }
+    cluster.check_one_record_per_key();
     assert_eq!(cluster.consume(), newest);
     cluster.replace_all();
     cluster.write(300..302);
@@ -141,20 +143,13 @@ fn a_replica_that_is_filled_after_compaction_has_what_is_left_and_can_lead() {
 fn a_round_of_compaction_logs_nothing_at_info() {
     let mut cluster = Cluster::formed(96);
     cluster.create_compacted("86400000");
-    let stream = cluster.place(TOPIC, 0).stream;
 
     let lines = logged(|| {
         cluster.write(0..50);
         cluster.pass(Span::seconds(40));
     });
 
-    for node in 0..NODES {
-        assert_eq!(
-            cluster.values_on_disk(node, stream).len(),
-            KEYS,
-            "node {node}"
-        );
-    }
+    cluster.check_one_record_per_key();
     assert!(lines.is_empty(), "{lines:#?}");
 }
 
@@ -178,9 +173,9 @@ fn a_compacted_topic_of_one_node_is_copied_as_it_is() {
     assert_eq!(cluster.consume(), expected);
 }
 
-/// The offset of a batch, and the one that its producer is told when it sends it again: it did not
-/// hear the first answer, and the record has gone from all nodes since.
-fn offsets_of_one_batch() -> [i64; 2] {
+/// The offsets and error codes that a producer is told when it resends its five batches in flight:
+/// it did not get the first responses, and the records have been compacted away on all nodes since.
+fn results_of_resent_batches() -> Vec<(i64, i16)> {
     let mut cluster = Cluster::formed(93);
     cluster.create_compacted("86400000");
     let record = NewRecord {
@@ -189,26 +184,63 @@ fn offsets_of_one_batch() -> [i64; 2] {
         value: Some(b"once"),
         headers: &[],
     };
-    let batch = BatchBuilder::new().producer(7, 0, 0).record(record).build();
-    let first = cluster.send(&batch);
+    let batch = |sequence| {
+        BatchBuilder::new()
+            .producer(7, 0, sequence)
+            .record(record)
+            .build()
+    };
+    for sequence in 0..5 {
+        assert_eq!(cluster.send(&batch(sequence)), i64::from(sequence));
+    }
     cluster.write(0..50);
     cluster.pass(Span::seconds(40));
     cluster.replace_all();
+    cluster.write(50..51);
 
-    [first, cluster.send(&batch)]
+    let leader = cluster.leads();
+    let resend = |sequence| {
+        let reply = cluster.ask(leader, &produce_of(TOPIC, 0, -1, batch(sequence)), 9);
+        let part = &reply.responses[0].partition_responses[0];
+        (part.base_offset, part.error_code)
+    };
+    (0..5).map(resend).collect()
 }
 
 #[test]
-fn a_compacted_batch_is_still_known_to_replicas_that_were_filled_since() {
-    assert_eq!(offsets_of_one_batch(), [0, 0]);
+fn compacted_batches_are_still_known_to_replicas_that_were_filled_since() {
+    assert_eq!(
+        results_of_resent_batches(),
+        [0, 1, 2, 3, 4].map(|it| (it, 0))
+    );
 
     let _planted = plant("last batch of a producer dropped");
-    assert_eq!(offsets_of_one_batch(), [0, 51], "the bug is noticed");
+    assert_eq!(
+        results_of_resent_batches()[0],
+        (56, 0),
+        "the bug is noticed"
+    );
 }
 
 /// The disk had the deletion once, and so the others have forgotten that there was such a key.
 #[test]
 fn a_deleted_key_does_not_come_back_with_a_disk_that_was_put_back() {
+    check_disk_put_back(|_, _| {});
+}
+
+#[test]
+fn a_leader_that_was_restarted_still_knows_that_it_has_dropped_tombstones() {
+    check_disk_put_back(|cluster, victim| {
+        for node in (0..NODES).filter(|it| *it != victim) {
+            cluster.kill(node);
+            cluster.boot(node);
+        }
+        cluster.pass(Span::seconds(10));
+    });
+}
+
+/// `meanwhile` runs while the node whose disk is put back is down.
+fn check_disk_put_back(meanwhile: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::formed(93);
     cluster.create_compacted("0");
     let stream = cluster.place(TOPIC, 0).stream;
@@ -225,6 +257,7 @@ fn a_deleted_key_does_not_come_back_with_a_disk_that_was_put_back() {
     assert_eq!(left.len(), KEYS, "nothing is left of the key: {left:?}");
 
     cluster.kill(victim);
+    meanwhile(&mut cluster, victim);
     *cluster.net.world(victim).disk(ShardId::ZERO) = former;
     cluster.boot(victim);
     cluster.until("it is filled", Cluster::is_whole);
@@ -262,6 +295,57 @@ fn a_deleted_key_does_not_come_back_with_a_repair_from_a_replica_that_has_compac
 
     let found = cluster.values_on_disk(victim, stream);
     assert!(!found.is_empty() && !found.contains(&b"deleted".to_vec()));
+}
+
+/// The follower has missed a tombstone that was dropped, so it has to truncate its whole log.
+#[test]
+fn a_follower_keeps_the_only_good_copy_until_the_leader_has_repaired_its_own() {
+    // The leader tries a repair every 500 ms, so one of these returns comes just after an attempt.
+    for away_ms in [600, 770, 940] {
+        check_repair_from_a_follower_that_returns_after(Span::millis(away_ms));
+    }
+}
+
+fn check_repair_from_a_follower_that_returns_after(delay: Span) {
+    let mut cluster = Cluster::formed(97);
+    cluster.create_compacted_on(2, "0");
+    let stream = cluster.place(TOPIC, 0).stream;
+    let request = edit_of(2, TOPIC, &[("min.insync.replicas", 0, Some("1"))]);
+    assert_eq!(cluster.ask(0, &request, 1).responses[0].error_code, 0);
+    cluster.write_one("a key", Some("the only value"));
+    cluster.pass(Span::seconds(1));
+    let leader = cluster.leads();
+    let nodes = cluster.set_of(TOPIC, 0).nodes.clone();
+    let follower = nodes
+        .iter()
+        .map(|it| usize::from(it.0))
+        .find(|it| *it != leader);
+    let follower = follower.expect("there are two");
+    cluster.kill(follower);
+    cluster.pass(Span::seconds(3));
+    cluster.write_one("another key", None);
+    for round in 0..3 {
+        cluster.write(20 * round..20 * (round + 1));
+        cluster.pass(Span::seconds(40));
+    }
+    cluster.kill(leader);
+    let disk = cluster.net.world(leader).disk(ShardId::ZERO);
+    assert!(disk.rot_bytes(b"the only value"));
+    // Compaction may have left several copies.
+    while disk.rot_bytes(b"the only value") {}
+    cluster.boot(leader);
+    cluster.pass(Span::seconds(5));
+    cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 0, 0), 11);
+    cluster.pass(delay);
+
+    cluster.boot(follower);
+    cluster.until_whole();
+    cluster.until_repaired();
+
+    for node in [leader, follower] {
+        let found = cluster.values_on_disk(node, stream);
+        assert!(found.contains(&b"the only value".to_vec()), "node {node}");
+    }
 }
 
 /// Its clients come to the others at the same moment as the news that it is gone.

@@ -158,9 +158,13 @@ impl Cluster {
     /// A cluster of any size that is not running yet, with this number of shards on each node.
     pub fn down_of(seed: u64, shards: &[u16]) -> Self {
         let nodes = shards.len();
-        if std::env::var_os("THALWEG_SIM_LOG").is_some() {
-            // The level of the spans that name the node and the simulated time.
-            let logs = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+        if let Some(level) = std::env::var_os("THALWEG_SIM_LOG") {
+            // DEBUG is the level of the spans that name the node and the simulated time.
+            let level = match level == "trace" {
+                true => tracing::Level::TRACE,
+                false => tracing::Level::DEBUG,
+            };
+            let logs = tracing_subscriber::fmt().with_max_level(level);
             let _ = logs
                 .without_time()
                 .with_ansi(false)

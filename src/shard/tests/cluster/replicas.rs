@@ -278,9 +278,9 @@ impl Remembered {
         found.all_else = [head, epochs].concat();
         let producers = u32::from_le_bytes(take(4).try_into().expect("there are four"));
         for _ in 0..producers {
-            found
-                .all_else
-                .extend(take(if head[0] == 1 { 10 } else { 14 }));
+            found.all_else.extend(take(10));
+            // The coordinator's epoch: see `producers_in`.
+            take(if head[0] == 1 { 0 } else { 4 });
             let batches = usize::from(take(1)[0]);
             let batches = take(24 * batches).chunks(24).rev();
             found.batches.push(batches.map(<[u8]>::to_vec).collect());
@@ -382,10 +382,13 @@ fn read(
 }
 
 /// Without the time at which each wrote last, which a node takes from its own clock.
+/// Without what replicas may differ in. The coordinator's epoch can be that of a repeated marker
+/// which was truncated: it is then too high, which fences only coordinators that are deposed.
 fn producers_in(partitions: &Partitions, stream: StreamId, now: Now) -> Vec<ProducerFacts> {
     let all = partitions.producers(stream, now).into_iter().flatten();
     all.map(|facts| ProducerFacts {
         last_time: 0,
+        coordinator_epoch: 0,
         ..facts
     })
     .collect()

@@ -7,8 +7,9 @@ use super::{Cluster, NODES};
 use crate::base::Span;
 use crate::shard::tests::{creation, fetch_of, name};
 use crate::wire::ErrorCode;
-use crate::wire::messages::MetadataRequest;
+use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
+use crate::wire::messages::{ListOffsetsRequest, MetadataRequest};
 
 impl Cluster {
     /// Who leads in its place, as the next node knows.
@@ -50,6 +51,35 @@ fn a_leader_that_hears_nobody_does_not_tell_clients_that_they_are_ahead() {
         let fetched = ErrorCode::from_i16(fetched.responses[0].partitions[0].error_code);
         [produced, fetched.expect("a known code")]
     });
+}
+
+#[test]
+fn a_leader_that_was_paused_does_not_tell_clients_that_the_partition_is_shorter() {
+    let (mut cluster, old) = with_topic(443);
+    cluster.pass(Span::seconds(1));
+    let woken = cluster.net.now() + Span::seconds(4);
+    cluster.net.world(old).pause(Span::seconds(4));
+    cluster.cut_off(old);
+    let next = cluster.until_replaced(old);
+    assert_eq!(
+        code_of(&cluster.ask(next, &numbered(0), 9)),
+        ErrorCode::None
+    );
+    let latest = ListOffsetsPartition::default().with_timestamp(-1);
+    let topic = ListOffsetsTopic::default()
+        .with_name(name(TOPIC))
+        .with_partitions(vec![latest]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic]);
+
+    for after in [Span::millis(1), Span::millis(300)] {
+        cluster.pass((woken + after).since(cluster.net.now()));
+        let response = cluster.ask(old, &request, 3);
+
+        let code = response.topics[0].partitions[0].error_code;
+        assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+    }
 }
 
 /// Not even the room that is kept for the metadata is left: another program has taken it.

@@ -95,18 +95,22 @@ impl Client {
         cluster.insist((1, &self.id), &self.end(true), 3, |it| it.error_code);
     }
 
-    /// Writes an abort marker by another way than the link from the coordinator. Its coordinator
-    /// epoch is `epochs_ahead` of the one in the metadata.
-    fn write_marker(&self, cluster: &mut Cluster, leader: usize, epochs_ahead: i32) {
+    /// An abort marker whose coordinator epoch is `epochs_ahead` of the one in the metadata.
+    fn marker(&self, cluster: &mut Cluster, epochs_ahead: i32) -> WritableTxnMarker {
         let home = cluster.set_of(TRANSACTIONS_TOPIC, partition_of(&self.id, 50));
         let topic = WritableTxnMarkerTopic::default()
             .with_name(name(TOPIC))
             .with_partition_indexes(vec![0]);
-        let marker = WritableTxnMarker::default()
+        WritableTxnMarker::default()
             .with_producer_id(self.producer_id)
             .with_producer_epoch(self.epoch)
             .with_coordinator_epoch(home.epoch.0 + epochs_ahead)
-            .with_topics(vec![topic]);
+            .with_topics(vec![topic])
+    }
+
+    /// Writes that marker by another way than the link from the coordinator.
+    fn write_marker(&self, cluster: &mut Cluster, leader: usize, epochs_ahead: i32) {
+        let marker = self.marker(cluster, epochs_ahead);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let response = cluster.ask(leader, &request, 1);
         assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);
@@ -238,6 +242,68 @@ fn a_batch_that_a_paused_leader_refused_does_not_keep_the_next_transaction_out()
     client.commit(&mut cluster);
 
     assert_eq!(read_committed(&mut cluster, first), ["one", "two"]);
+}
+
+/// The leader appends a commit marker, is deposed, truncates the marker and leads again.
+#[test]
+fn a_truncated_marker_does_not_commit_the_records_of_the_next_transaction() {
+    let (mut cluster, [coordinator, first, next]) = roles(4_615);
+    create_on(&mut cluster, &[first, next, coordinator]);
+    let mut client = Client::coordinated_by(&mut cluster, coordinator);
+    client.write(&mut cluster, first, &client.batch(0, "committed"), JOINING);
+    // The coordinator's own markers would carry this epoch, but have not arrived yet.
+    client.epoch += 1;
+    cluster.cut_off(first);
+    let marker = client.marker(&mut cluster, 0).with_transaction_result(true);
+    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+    cluster.ask_later(first, &request, 1);
+    let leader = |cluster: &mut Cluster| cluster.leader(next, TOPIC, 0);
+    cluster.until("another leads", |it| {
+        leader(it).is_some_and(|it| it != first)
+    });
+    cluster.net.heal();
+    cluster.until("the first leads again", |it| leader(it) == Some(first));
+    cluster.until_whole();
+
+    let code = code_of(&cluster.ask(first, &client.batch(0, "of the next"), JOINING));
+
+    // The coordinator was asked, and has not given out that epoch.
+    assert_eq!(code, ErrorCode::InvalidProducerEpoch);
+}
+
+#[test]
+fn a_coordinator_that_was_paused_gives_no_final_error_from_its_old_state() {
+    let (mut cluster, [coordinator, leader, _]) = roles(4_616);
+    create_on(&mut cluster, &[leader]);
+    let client = Client::coordinated_by(&mut cluster, coordinator);
+    cluster.pass(Span::seconds(1));
+    let woken = cluster.net.now() + Span::seconds(20);
+    cluster.net.world(coordinator).pause(Span::seconds(20));
+    cluster.cut_off(coordinator);
+    client.write(&mut cluster, leader, &client.batch(0, "one"), JOINING);
+
+    for after in [Span::millis(1), Span::millis(300)] {
+        cluster.pass((woken + after).since(cluster.net.now()));
+        let response = cluster.ask(coordinator, &client.end(true), 5);
+
+        assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
+    }
+}
+
+/// The coordinator cannot know yet whether the others have replaced it.
+#[test]
+fn a_coordinator_gives_a_final_error_only_when_its_followers_confirm_that_it_leads() {
+    let (mut cluster, [coordinator, ..]) = roles(4_617);
+    let client = Client::coordinated_by(&mut cluster, coordinator);
+    let code = |cluster: &mut Cluster| {
+        let response = cluster.ask_within(Span::seconds(1), coordinator, &client.end(true), 5);
+        response.map(|it| it.error_code)
+    };
+    assert_eq!(code(&mut cluster), Some(ErrorCode::InvalidTxnState.code()));
+
+    cluster.cut_off(coordinator);
+
+    assert_eq!(code(&mut cluster), None);
 }
 
 /// A single node with two shards, joined by two nodes with one. `before` runs on the single node.

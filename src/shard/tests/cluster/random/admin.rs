@@ -1,5 +1,7 @@
 //! An administrator who changes topics and configs while the cluster is under load.
 
+use std::fmt::Debug;
+
 use kafka_protocol::protocol::Request;
 
 use super::super::clients::{Answer, Line};
@@ -190,7 +192,7 @@ impl Admin {
         }
     }
 
-    fn ask<R: Request + Clone>(
+    fn ask<R: Request<Response: Debug> + Clone + Debug>(
         &mut self,
         sim: &mut Sim,
         request: &R,

@@ -32,12 +32,14 @@ impl Sim {
         found.contains(&record)
     }
 
-    pub fn check_flushed(&mut self, id: PartitionId, record: RecordId) {
+    pub fn check_flushed(&mut self, id: PartitionId, offset: i64, record: RecordId) {
         let Some(place) = self.place(id).filter(|_| self.ledger.is_live(id)) else {
             return;
         };
-        // A replica that joins the ISR later may have got the partition compacted.
-        if self.ledger.partitions[&id].is_compacted {
+        // A replica that joins the ISR later may have got the partition compacted. And a resent
+        // batch is acknowledged even if it has been deleted meanwhile.
+        let partition = &self.ledger.partitions[&id];
+        if partition.is_compacted || offset < partition.deletion_requested {
             return;
         }
         let set = self.set(id);

@@ -5,6 +5,7 @@
 //!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     seeds 500 to 999
 //!     THALWEG_SIM_SEED=17 cargo test ...     one seed, with its events
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
+//!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...     and with the clients' requests
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
 //! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
@@ -38,6 +39,7 @@ use run::run;
 const KEPT_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
     30, 31, 32, 33, 1149, 1151, 1204, 2143, 2238, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179,
+    21008, 22032, 22081, 22087, 22204, 25078, 25120, 25229, 25330,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;

@@ -2,6 +2,7 @@
 //! producers send them: up to five requests in flight, and after an error all again in order.
 
 use std::collections::VecDeque;
+use std::fmt::Arguments;
 
 use super::super::{Asked, End, Reply};
 use super::ledger::{PartitionId, Record, RecordId, batch_of};
@@ -123,6 +124,13 @@ impl Sender {
             };
             self.in_flight.pop_front();
             let result = &response.responses[0].partition_responses[0];
+            let (code, offset) = (result.error_code, result.base_offset);
+            self.trace(
+                sim,
+                identity,
+                sequence,
+                format_args!("error {code}, offset {offset}"),
+            );
             if result.error_code != 0 {
                 self.is_draining = true;
                 return Some(result.error_code);
@@ -137,13 +145,24 @@ impl Sender {
         None
     }
 
+    fn trace(&self, sim: &Sim, identity: Identity<'_>, sequence: i32, what: Arguments<'_>) {
+        tracing::trace!(
+            "{} ms: batch {}/{}/{sequence} of {} on {:?}: {what}",
+            sim.now().0 / 1_000_000,
+            identity.id,
+            identity.epoch,
+            sim.ledger.name(self.partition),
+            self.connection
+        );
+    }
+
     fn on_acknowledged(&mut self, sim: &mut Sim, sequence: i32, base_offset: i64) {
         let place = self.batches.iter().position(|it| it.sequence == sequence);
         let batch = place.and_then(|place| self.batches.get(place));
         for (offset, (record, _)) in (base_offset..).zip(batch.iter().flat_map(|it| &it.records)) {
             sim.ledger.records[*record].acknowledged = Some(offset);
             sim.observe(self.partition, offset, *record);
-            sim.check_flushed(self.partition, *record);
+            sim.check_flushed(self.partition, offset, *record);
         }
         // A batch behind one that has failed is sent again with it, and recognised as a duplicate.
         if place == Some(0) {
@@ -180,6 +199,7 @@ impl Sender {
             request.topic_data[0].topic_id = self.partition.topic;
         }
         let asked = sim.cluster.ask_on(connection, &request, identity.version);
+        self.trace(sim, identity, batch.sequence, format_args!("sent"));
         let deadline = sim.now() + REQUEST_TIMEOUT;
         self.in_flight.push_back((asked, batch.sequence, deadline));
         if self.in_flight.len() == IN_FLIGHT_MAX {

@@ -1,4 +1,4 @@
-//! Applies the client workarounds (`connection::workarounds`) that depend on the cluster's state.
+//! Applies the workarounds that depend on the cluster's state.
 //!
 //! librdkafka asks for the leaders as soon as it loses a broker, often before the other nodes have
 //! noticed. So its response waits until every leader has answered a ping or closed its link.
@@ -9,11 +9,11 @@
 //! ended node for longer is worse: the client then keeps its reconnect backoff for that broker,
 //! which grows to 10 s over a few restarts.
 
+use super::Workaround;
 use crate::base::{NodeId, Span, Ticks};
 use crate::cluster::PartitionPlace;
 use crate::runtime::ConnectionId;
 use crate::shard::config::address::Endpoint;
-use crate::shard::connection::workarounds::Workaround;
 use crate::shard::machine::Shard;
 use crate::shard::timers::Timer;
 use crate::wire::messages::MetadataResponse;
@@ -57,7 +57,7 @@ impl Shard {
     }
 
     /// Whether the response to a Metadata request that arrived at `asked_at` still has to wait.
-    pub(super) fn must_metadata_wait(&self, id: ConnectionId, asked_at: Ticks) -> bool {
+    pub(in crate::shard) fn must_metadata_wait(&self, id: ConnectionId, asked_at: Ticks) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
@@ -73,13 +73,13 @@ impl Shard {
     }
 
     /// True while `hides_leader_of` holds for some partitions.
-    pub(super) fn hides_leaders(&self) -> bool {
+    pub(in crate::shard) fn hides_leaders(&self) -> bool {
         let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
         contacts.any(|(_, contact)| contact.has_died_within(HIDING, self.turn.now.ticks))
     }
 
     /// Whether the partition is reported without a leader, as its preferred leader has just died.
-    pub(super) fn hides_leader_of(&self, place: PartitionPlace) -> bool {
+    pub(in crate::shard) fn hides_leader_of(&self, place: PartitionPlace) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
@@ -90,7 +90,7 @@ impl Shard {
 
     /// Notes a Metadata response, which makes a scheduled disconnect unnecessary. `is_producer`:
     /// the client needs one if the response lacks a leader because a node has just died.
-    pub(super) fn note_metadata_response(
+    pub(in crate::shard) fn note_metadata_response(
         &mut self,
         id: ConnectionId,
         response: &MetadataResponse,
@@ -109,7 +109,7 @@ impl Shard {
     }
 
     /// `Workaround::OmitSilentBrokers`.
-    pub(super) fn omit_silent(&self, brokers: &mut Vec<(i32, Endpoint)>) {
+    pub(in crate::shard) fn omit_silent(&self, brokers: &mut Vec<(i32, Endpoint)>) {
         let now = self.turn.now.ticks;
         for silent in self.nodes.iter().flat_map(|it| it.peers.silent(now)) {
             brokers.retain(|(id, _)| *id != silent.broker_id());
@@ -117,7 +117,7 @@ impl Shard {
     }
 
     /// `Workaround::OmitItselfIfLeftOut`. The last broker is never removed.
-    pub(super) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
+    pub(in crate::shard) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
         if self.metadata.quorum.is_left_out() && brokers.len() > 1 {
             brokers.retain(|(id, _)| *id != self.config.node.broker_id());
         }

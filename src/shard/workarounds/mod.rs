@@ -1,11 +1,16 @@
 //! Workarounds for the behaviour of particular client libraries when a leader changes.
 //!
+//! Knows: which client library needs what, and the state of the other nodes.
+//! Must not know: how requests are decoded or answered.
+//! May use: `config`, `connection`, `machine`. Used by: `clients`, `api`.
+//!
 //! `Workaround` lists all of them and says which libraries get each. `client.workarounds.enable`
 //! switches them off. The table in `tuning/cluster.md` has the symptoms and the measured gains.
 
+mod apply;
 pub mod disconnect;
 
-use super::client_library::Library;
+use super::connection::client_library::Library;
 
 /// A deviation from Kafka's behaviour that only some client libraries need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +18,7 @@ pub enum Workaround {
     /// The client's connection is closed so that it sends a Metadata request; see `disconnect`.
     Disconnect,
     /// A Metadata response waits until the leaders are confirmed, and the client learns that a
-    /// leader is gone before it learns the next one; see `api::workarounds`.
+    /// leader is gone before it learns the next one; see `apply`.
     DelayLeaders,
     /// Metadata omits silent brokers before they are fenced. franz-go would ask one, and wait.
     OmitSilentBrokers,
