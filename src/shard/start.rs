@@ -108,6 +108,7 @@ impl Shard {
         }
         self.let_shards_join();
         self.metadata_ready();
+        self.life.has_elected = false;
         self.elect_if_all_joined();
     }
 
@@ -182,6 +183,10 @@ impl Shard {
         let Some(controller) = self.controller.as_ref().filter(|_| self.have_all_joined()) else {
             return;
         };
+        // Shards join again after every snapshot. A proposal for each would cause more snapshots.
+        if std::mem::replace(&mut self.life.has_elected, true) {
+            return;
+        }
         let own = self.owner.partitions.latest_epoch();
         let after = own.max(controller.latest_epoch());
         // The other shards follow in `start_listening`.

@@ -60,6 +60,8 @@ pub enum Stopping {
 /// Where a shard is between its start and its end.
 #[derive(Debug, Default)]
 pub struct Life {
+    /// Shard 0: the new leader epoch of this start has been proposed.
+    pub has_elected: bool,
     pub stopping: Option<Stopping>,
     /// During shutdown: the shards without outstanding replies.
     pub drained: BTreeSet<ShardId>,
