@@ -46,6 +46,9 @@ pub struct SideReport {
     /// Batches that were sent again, as a leader had not answered or led no more.
     #[serde(default)]
     pub repeated: u64,
+    /// Records that had been due for over 0.1 s, and were not acknowledged, when the run ended.
+    #[serde(default)]
+    pub overdue: u64,
     /// Of the producers alone, before groups began to read a backlog.
     pub before_us: Option<Percentiles>,
 }
@@ -148,7 +151,7 @@ impl Report {
                 false => BrokerReport::default(),
             },
             shares: None,
-            ledger: LedgerReport::new(&outcome.verdict),
+            ledger: LedgerReport::new(outcome),
             groups: outcome.groups.iter().map(GroupReport::new).collect(),
             rate_wanted: outcome.rate_wanted.map(|it| it as f64),
             rate_kept: outcome.rate_kept.filter(|_| holds),
@@ -276,7 +279,7 @@ impl Report {
     fn write_rate(&self, out: &mut String) {
         let reached = self.produced.as_ref().and_then(|it| it.records_per_second);
         if let (Some(wanted), Some(reached)) = (self.rate_wanted, reached) {
-            let share = 100.0 * share_reached(reached, wanted);
+            let share = 100.0 * self.rate_kept.unwrap_or(share_reached(reached, wanted));
             let wanted = grouped(wanted);
             let _ = writeln!(out, "  of the rate    {share:.1} % of {wanted} records/s");
         }
@@ -300,6 +303,7 @@ impl SideReport {
             slip_us: (!side.slips.is_empty()).then(|| Percentiles::of(&side.slips)),
             silence_ms_max: Some(side.silence_ns_max as f64 / 1e6),
             repeated: side.repeated,
+            overdue: side.overdue,
             before_us: (!side.before.is_empty()).then(|| Percentiles::of(&side.before)),
             ..counts
         }
@@ -335,6 +339,14 @@ impl SideReport {
                 out,
                 "    sent again   {} batches, as a leader had not answered or led no more",
                 self.repeated
+            );
+        }
+        if self.overdue > 0 {
+            let _ = writeln!(
+                out,
+                "    overdue      {} records were never acknowledged; their latency counts until \
+                 the end of the run",
+                grouped(self.overdue as f64)
             );
         }
     }

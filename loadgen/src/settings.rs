@@ -3,6 +3,8 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -20,6 +22,8 @@ use crate::values::{Compression, KeyChoice, Lengths, bytes_in_toml, parse_bytes}
 
 /// How long a probe for the full load takes at most.
 const PROBE_SECONDS: f64 = 5.0;
+/// A healthy cluster creates a topic sooner.
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
 /// The topic config that says how many replicas must have a record before it is acknowledged.
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -226,6 +230,11 @@ impl Settings {
         let is_open = whole.rate.is_some() || whole.load.is_some();
         // Groups read a backlog with this window, and the probe for a load sends with it.
         let has_window = whole.rate.is_none() || whole.backlog.is_some();
+        let only_produces = matches!(whole.workload, None | Some(Kind::Produce));
+        let has_readers = self.consumers.or(self.groups).is_some_and(|it| it > 0);
+        if only_produces && (has_readers || self.fan_out.is_some()) {
+            eprintln!("loadgen: this run only produces; for consumers, add --workload both");
+        }
         let why = match (self.linger_ms, self.in_flight) {
             (Some(_), _) if !is_open => {
                 "--linger-ms is for a run with --rate or --load: without them every batch is full"
@@ -253,7 +262,8 @@ impl Settings {
         // A wrong plan is refused before the broker is asked, or anything is created there.
         let connected = plan.check().and_then(|()| Admin::connect(address));
         let probe = fresh_topic("replicas");
-        let replicas = connected.and_then(|mut admin| admin.default_replicas(&plan, &probe));
+        let ask = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
+        let replicas = connected.and_then(ask);
         Ok(self.with_replicas(replicas.map_err(|error| error.to_string())?))
     }
 
@@ -365,6 +375,22 @@ impl Settings {
             ..base
         }
     }
+}
+
+/// Runs `create`, and says what it waits for if that takes seconds.
+fn with_notice<T>(create: impl FnOnce() -> T) -> T {
+    let (running, ended) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        if ended.recv_timeout(NOTICE_AFTER) == Err(RecvTimeoutError::Timeout) {
+            eprintln!(
+                "loadgen: the cluster does not create a topic: it may lack a majority of its \
+                 nodes; retrying for 60 s"
+            );
+        }
+    });
+    let result = create();
+    drop(running);
+    result
 }
 
 /// An address by number or by name; the first that a name stands for.

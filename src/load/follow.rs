@@ -6,6 +6,7 @@
 //! now have several leaders, its producer or consumer is split into one for each of them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -165,6 +166,13 @@ pub fn find_leaders(
         let admin = Admin::connect_within(brokers[turn % brokers.len()], ANSWER_WITHIN);
         match admin.and_then(|mut admin| admin.connect_leaders(plan, partitions)) {
             Err(error) if error.may_pass() && begun.elapsed() < TROUBLE_MAX => {}
+            Err(error) if error.may_pass() => {
+                let why = format!("none was found in {TROUBLE_MAX:?}; the last attempt: {error}");
+                return Err(LoadError::Socket {
+                    doing: "looking for a partition's leader",
+                    error: io::Error::new(io::ErrorKind::TimedOut, why),
+                });
+            }
             found => return found,
         }
     }

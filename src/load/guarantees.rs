@@ -136,7 +136,11 @@ impl Admin {
             partitions: 1,
             ..Plan::new(plan.address, probe)
         };
-        let created = self.create_topics_with(&probe, None);
+        let created = match self.create_topics_with(&probe, None) {
+            // The deletion would wait as long again.
+            Err(error) if error.may_pass() => return Err(error),
+            created => created,
+        };
         let described = created.and_then(|()| self.describe(&probe, 0..1));
         let deleted = self.delete_topics(&probe);
         let factor = replication_factor(&described?);

@@ -12,6 +12,8 @@ pub type Latencies = Histogram<u64>;
 
 const LATENCY_NS_MIN: u64 = 1_000;
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
+/// A record that has waited less at the end of a run may just have been about to be sent.
+const OVERDUE_NS: u64 = 100_000_000;
 /// How often a worker shows its recent latencies to the progress line.
 const SHOW_EVERY_NS: u64 = 100_000_000;
 
@@ -63,6 +65,8 @@ pub struct Side {
     pub last_ns: u64,
     /// Batches that were sent again, as a leader had not answered or had led no more.
     pub repeated: u64,
+    /// Records that were long due, and not acknowledged, when the run ended. Open loops only.
+    pub overdue: u64,
     /// How late sends left, against their schedule. Open loops only.
     pub slips: Latencies,
 }
@@ -176,6 +180,7 @@ impl Default for Side {
             silence_ns_max: 0,
             last_ns: 0,
             repeated: 0,
+            overdue: 0,
             slips: latencies(2),
         }
     }
@@ -196,6 +201,7 @@ impl Side {
         self.silence_ns_max = self.silence_ns_max.max(other.silence_ns_max);
         self.last_ns = self.last_ns.max(other.last_ns);
         self.repeated += other.repeated;
+        self.overdue += other.overdue;
     }
 }
 
@@ -263,6 +269,16 @@ impl<'a> Tally<'a> {
 
     pub fn slips(&mut self, slips: &Latencies) {
         let _ = self.side.slips.add(slips);
+    }
+
+    /// Counts a record that was due at `due_ns`, and still waited when the run stopped.
+    pub fn unacknowledged(&mut self, due_ns: u64, stopped_ns: u64) {
+        let waited = stopped_ns - due_ns;
+        self.latency(waited, 1);
+        if waited > OVERDUE_NS {
+            self.side.overdue += 1;
+            self.silent_until(stopped_ns);
+        }
     }
 
     /// No reply has come until now, and none will.

@@ -294,7 +294,7 @@ fn count_unsent(
     let (mut first, together) = unsent;
     while due_ns(first + together - 1) < stopped_ns {
         for record in first..first + together {
-            tally.latency(stopped_ns - due_ns(record), 1);
+            tally.unacknowledged(due_ns(record), stopped_ns);
         }
         first += together;
     }
@@ -517,7 +517,10 @@ mod tests {
             &mut tally,
         );
 
-        let latencies = tally.finish().latencies;
+        let side = tally.finish();
+        assert_eq!(side.overdue, 406, "those that have waited for over 100 ms");
+        assert!(side.silence_ns_max > 1_000_000_000, "no reply has come");
+        let latencies = side.latencies;
         assert_eq!(latencies.len(), 500);
         let ms = |quantile| latencies.value_at_quantile(quantile) / 1_000_000;
         assert_eq!((ms(0.0), ms(1.0)), (6, 505));

@@ -66,6 +66,8 @@ pub struct Outcome {
     pub described_in: Duration,
     /// Why the run broke off, if it did.
     pub failure: Option<LoadError>,
+    /// Why the records could not be read back, if so. `verdict` is empty then.
+    pub not_read_back: Option<String>,
     /// (since the run began, records produced, records consumed), ten times a second.
     pub samples: Vec<(Duration, u64, u64)>,
     /// (since the run began, p99 of the latencies in the second before), of the measured part.
@@ -97,6 +99,17 @@ impl Outcome {
             true => &self.produced.latencies,
             false => &self.consumed.latencies,
         }
+    }
+
+    /// True if the run broke off after it had retried in vain. More requests would wait as long.
+    fn has_lost_cluster(&self, plan: &Plan) -> bool {
+        let is_outage = |error: &LoadError| match error {
+            LoadError::Refused { code, .. } => {
+                ErrorCode::from_i16(*code).is_some_and(|it| it.is_retriable())
+            }
+            other => other.may_pass(),
+        };
+        plan.follows() && self.failure.as_ref().is_some_and(is_outage)
     }
 
     fn add_groups(&mut self, groups: Vec<GroupOutcome>) {
@@ -149,7 +162,7 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
         })
     });
     // Also after a failure: the broker may be in real use, and the topics would be left there.
-    if !plan.keep_topic {
+    if !plan.keep_topic && !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
         let groups = ran.iter().flat_map(|it| &it.groups);
         let groups: Vec<String> = groups.map(|it| it.name.clone()).collect();
         let delete = |admin: &mut Admin| {
@@ -161,7 +174,8 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
             true => ask_any(&brokers, delete),
             false => delete(&mut admin),
         };
-        if ran.is_ok() {
+        // The report of a run that broke off matters more than this second failure.
+        if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
             deleted?;
         }
     }
@@ -250,8 +264,7 @@ fn live(
         readings.entry(group).or_default().absorb(end.reading);
     }
     close_measurement(&job, &conductor, &mut outcome);
-    observer.stage("reading everything back");
-    outcome.verdict = check(&job, &mut ledger, places)?;
+    read_back(&job, &mut ledger, places, &mut outcome, observer)?;
     for reading in readings.into_values() {
         outcome.verdict.add_wrongs(reading.judge(&ledger, false));
     }
@@ -316,8 +329,7 @@ fn judge_groups(
     outcome.consumed = std::mem::take(&mut gathered.consumed);
     outcome.failure = outcome.failure.take().or(gathered.failure.take());
     close_measurement(job, &conductor, &mut outcome);
-    observer.stage("reading everything back");
-    outcome.verdict = check(job, &mut ledger, places)?;
+    read_back(job, &mut ledger, places, &mut outcome, observer)?;
     outcome.add_groups(gathered.judge(&ledger));
     Ok(outcome)
 }
@@ -413,6 +425,27 @@ fn read_once(
     outcome.elapsed = last.saturating_sub(conductor.measuring_since);
     outcome.add_groups(gathered.judge(ledger));
     Ok(outcome)
+}
+
+/// Sets the verdict. A run that broke off keeps its outcome even if nothing can be read any more.
+fn read_back(
+    job: &Job<'_>,
+    ledger: &mut Ledger,
+    places: &[Place],
+    outcome: &mut Outcome,
+    observer: &mut dyn Observer,
+) -> Result<(), LoadError> {
+    if outcome.has_lost_cluster(job.plan) {
+        outcome.not_read_back = Some("the cluster is not available".to_owned());
+        return Ok(());
+    }
+    observer.stage("reading everything back");
+    match check(job, ledger, places) {
+        Ok(verdict) => outcome.verdict = verdict,
+        Err(error) if outcome.failure.is_some() => outcome.not_read_back = Some(error.to_string()),
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 /// Judges what is there, wherever it is led now.

@@ -6,6 +6,9 @@ use thalweg::wire::ErrorCode;
 use super::{Report, grouped};
 use crate::failure::Failure;
 
+/// A longer stall is the likely cause of a missed rate.
+const STALL_MS: f64 = 1_000.0;
+
 impl Report {
     /// Fails if the run does not hold, or if it fell short of its rate by more than `tolerance`
     /// percent. Without a tolerance the rate is not judged.
@@ -22,8 +25,11 @@ impl Report {
         if percent >= 100.0 - tolerance {
             return Ok(());
         }
+        let stall_ms = self.produced.as_ref().and_then(|it| it.silence_ms_max);
+        let stall_ms = stall_ms.unwrap_or(0.0);
         // Real clients make larger batches when they fall behind. Ours are all of one size.
         let advice = match plan.follows() {
+            _ if stall_ms > STALL_MS => format!("; a broker did not answer for {stall_ms:.0} ms"),
             true => format!(
                 "; a partition has at most 5 batches of {} records in flight, and --linger-ms and \
                  --batch-bytes set their size",
@@ -42,7 +48,9 @@ impl Report {
     fn cause(&self) -> String {
         let refusal = self.errors.keys().next();
         match (refusal, &self.failure) {
-            _ if !self.ledger.holds => ": what was read differs from what was acknowledged".into(),
+            _ if !self.ledger.holds && self.ledger.not_read_back.is_none() => {
+                ": what was read differs from what was acknowledged".into()
+            }
             (Some(&code), _) if code == ErrorCode::MessageTooLarge.code() => format!(
                 ": {}; batches of {} bytes need --configs max.message.bytes={1} or more",
                 error_name(code),

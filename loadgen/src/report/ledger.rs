@@ -3,13 +3,16 @@
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
-use thalweg::load::{GroupOutcome, Verdict};
+use thalweg::load::{GroupOutcome, Outcome, Verdict};
 
 use super::grouped;
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct LedgerReport {
     pub holds: bool,
+    /// Why the records could not be read back, if so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_read_back: Option<String>,
     #[serde(flatten)]
     verdict: Verdict,
 }
@@ -53,15 +56,20 @@ impl GroupReport {
 }
 
 impl LedgerReport {
-    pub fn new(verdict: &Verdict) -> Self {
+    pub fn new(outcome: &Outcome) -> Self {
         Self {
-            holds: verdict.holds(),
-            verdict: verdict.clone(),
+            holds: outcome.verdict.holds() && outcome.not_read_back.is_none(),
+            not_read_back: outcome.not_read_back.clone(),
+            verdict: outcome.verdict.clone(),
         }
     }
 
     pub fn write(&self, out: &mut String) {
         let own = &self.verdict;
+        if let Some(why) = &self.not_read_back {
+            let _ = writeln!(out, "  ledger         NOT CHECKED: {why}");
+            return;
+        }
         if self.holds && own.acknowledged == 0 {
             out.push_str("  ledger         empty: no record was acknowledged\n");
             return;

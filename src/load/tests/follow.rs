@@ -80,3 +80,18 @@ fn batches_without_numbers_are_not_repeated_as_they_could_be_there_twice() {
     assert!(!outcome.holds());
     assert_eq!(outcome.produced.repeated, 0);
 }
+
+#[test]
+fn a_run_whose_only_broker_dies_has_an_outcome_that_says_so() {
+    let stub = Stub::that(Lie::Die(40));
+    let plan = Plan {
+        batch_bytes: ByteCount(1_050),
+        warm_up: Duration::ZERO,
+        ..Plan::new(stub.address, "t")
+    };
+
+    let outcome = run(&plan, &mut Nobody).unwrap();
+
+    assert!(outcome.failure.is_some() && !outcome.holds());
+    assert!(outcome.not_read_back.is_some() && outcome.guarantees.is_some());
+}

@@ -61,6 +61,8 @@ pub enum Lie {
     Scatter(u64),
     /// No lie: keeps the batch, and closes the connection without an answer.
     HangUp(u64),
+    /// No lie: from this batch on, closes every connection without an answer.
+    Die(u64),
     /// Refuses every batch with MESSAGE_TOO_LARGE.
     TooLarge,
     /// No lie: answers the first CreateTopics, InitProducerId and FindCoordinator with
@@ -209,9 +211,12 @@ fn serve(mut stream: TcpStream, me: Me, world: &Mutex<World>, groups: &Groups) -
         }
         let request = request::decode(&header, frame).unwrap();
         let answer = answer(header.reply_to(), request, me, world, groups);
-        if std::mem::take(&mut world.lock().unwrap().hangs_up) {
+        let mut world = world.lock().unwrap();
+        let is_dead = matches!(world.lie, Lie::Die(at) if at <= world.batches);
+        if std::mem::take(&mut world.hangs_up) || is_dead {
             return None;
         }
+        drop(world);
         stream.write_all(&answer).ok()?;
     }
 }
