@@ -317,6 +317,12 @@ impl Journal {
         std::mem::take(&mut self.reads.lost_in_scrub)
     }
 
+    /// Returns true, once, if all entries of `streams` have just been read from the device, and
+    /// `take_lost` has reported those that are damaged. Otherwise it has them read: ask again.
+    pub fn scrub_now(&mut self, streams: &[StreamId]) -> bool {
+        self.reads.lost.is_empty() && self.scrub.take_requested(&self.writer.book, streams)
+    }
+
     /// A disk operation of this journal's ended.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         let left = self.reads.completed(&mut self.writer.shelf(), done);

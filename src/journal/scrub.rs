@@ -4,6 +4,10 @@
 //! It goes through the streams in turn, one read at a time. Its position is not stored: after a
 //! start it begins where the wall clock says a pass would be by now, so a process that restarts
 //! more often than once per interval still covers everything.
+//!
+//! A stream can also be scrubbed on request. That goes first, and is not bound by the rate.
+
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::base::limits::ALIGN_BYTES;
 use crate::base::{ByteCount, Now, Span, Ticks};
@@ -35,15 +39,44 @@ struct Visit {
     until: Index,
 }
 
+impl Visit {
+    fn next_read(self, book: &Book, bytes_max: u64) -> Option<ReadRequest> {
+        let stream = book.streams.get(self.stream)?;
+        let (from, until) = (self.from.max(stream.first), self.until.min(stream.end));
+        (from < until).then_some(ReadRequest {
+            token: SCRUB,
+            stream: self.stream,
+            from,
+            until,
+            bytes_max: ByteCount(bytes_max.min(READ_BYTES.0)),
+            first_whole: true,
+            entries_max: READ_ENTRIES_MAX,
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    Pass,
+    Request,
+}
+
 /// Position and budgets of the scrub.
 #[derive(Debug, Default)]
 pub struct Scrub {
     /// The slot of the next stream to visit. None before the first read.
     next_slot: Option<u32>,
     visit: Option<Visit>,
+    /// The streams that are scrubbed on request, in order.
+    requested: VecDeque<Visit>,
+    /// Those of them that were read to their end, until the result is taken or gets old.
+    finished: BTreeSet<StreamId>,
+    /// No request was under way at the last tick, or has come since.
+    was_idle: bool,
     /// There is budget left: `step` is to be called in every turn.
     pub is_active: bool,
-    is_reading: bool,
+    /// What the read under way belongs to.
+    reading: Option<Purpose>,
     last_tick: Option<Ticks>,
     /// Stored bytes by which the scrub is behind its schedule.
     due_bytes: f64,
@@ -55,8 +88,35 @@ pub struct Scrub {
 }
 
 impl Scrub {
+    /// Returns true if all `streams` have just been read, and then forgets that. Otherwise it
+    /// requests those that are missing.
+    pub fn take_requested(&mut self, book: &Book, streams: &[StreamId]) -> bool {
+        if streams.iter().all(|it| self.finished.contains(it)) {
+            self.finished.retain(|it| !streams.contains(it));
+            return true;
+        }
+        for stream in streams.iter().copied() {
+            let is_requested = self.requested.iter().any(|it| it.stream == stream);
+            if !is_requested && !self.finished.contains(&stream) {
+                let known = book.streams.get(stream);
+                let (from, until) = known.map_or((Index(0), Index(0)), |it| (it.first, it.end));
+                self.requested.push_back(Visit {
+                    stream,
+                    from,
+                    until,
+                });
+            }
+        }
+        (self.is_active, self.was_idle) = (true, false);
+        false
+    }
+
     /// Grants the budgets for the time since the last tick.
     pub fn tick(&mut self, book: &Book, settings: ScrubSettings, now: Now) {
+        if self.was_idle {
+            self.finished.clear();
+        }
+        self.was_idle = self.requested.is_empty();
         let last = self.last_tick.replace(now.ticks).unwrap_or(now.ticks);
         if settings.interval.0 == 0 {
             (self.due_bytes, self.io_bytes) = (0.0, 0.0);
@@ -83,18 +143,29 @@ impl Scrub {
             if let Some(done) = reads.scrubbed.take() {
                 self.on_read(done.result);
             }
-            if self.is_reading {
+            if self.reading.is_some() {
                 return;
             }
-            if self.due_bytes <= 0.0 || self.io_bytes <= 0.0 {
+            let (purpose, request) = if let Some(visit) = self.requested.front().copied() {
+                let Some(request) = visit.next_read(&writer.book, READ_BYTES.0) else {
+                    self.finished.insert(visit.stream);
+                    self.requested.pop_front();
+                    continue;
+                };
+                (Purpose::Request, request)
+            } else if self.due_bytes > 0.0 && self.io_bytes > 0.0 {
+                let bytes_max = self.due_bytes.min(self.io_bytes) as u64;
+                let request = (self.visit).and_then(|it| it.next_read(&writer.book, bytes_max));
+                let Some(request) = request else {
+                    self.visit_next(&writer.book);
+                    continue;
+                };
+                (Purpose::Pass, request)
+            } else {
                 self.is_active = false;
                 return;
-            }
-            let Some(request) = self.next_request(&writer.book) else {
-                self.visit_next(&writer.book);
-                continue;
             };
-            self.is_reading = true;
+            self.reading = Some(purpose);
             reads.unwritten_from = writer.unwritten_from();
             reads.scrubbed = reads.begin(&mut writer.shelf(), Asked::Read(request));
         }
@@ -141,24 +212,7 @@ impl Scrub {
         });
     }
 
-    fn next_request(&self, book: &Book) -> Option<ReadRequest> {
-        let visit = self.visit?;
-        let stream = book.streams.get(visit.stream)?;
-        let (from, until) = (visit.from.max(stream.first), visit.until.min(stream.end));
-        let bytes_max = self.due_bytes.min(self.io_bytes) as u64;
-        (from < until).then_some(ReadRequest {
-            token: SCRUB,
-            stream: visit.stream,
-            from,
-            until,
-            bytes_max: ByteCount(bytes_max.min(READ_BYTES.0)),
-            first_whole: true,
-            entries_max: READ_ENTRIES_MAX,
-        })
-    }
-
     fn on_read(&mut self, result: Result<Vec<Slice>, JournalError>) {
-        self.is_reading = false;
         let next = match &result {
             Ok(slices) => slices.last().map(|last| last.head.end()),
             // `Reads` has recorded the range.
@@ -168,6 +222,12 @@ impl Scrub {
         let slices = result.unwrap_or_default();
         let bytes: u64 = slices.iter().map(weight).sum();
         self.read_bytes += bytes;
+        if let (Some(Purpose::Request), Some(visit)) =
+            (self.reading.take(), self.requested.front_mut())
+        {
+            visit.from = next.unwrap_or(visit.until);
+            return;
+        }
         self.due_bytes -= bytes as f64;
         // Direct I/O reads whole pages around each payload.
         self.io_bytes -= (bytes + ALIGN_BYTES.0 * slices.len().max(1) as u64) as f64;

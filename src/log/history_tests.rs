@@ -138,8 +138,8 @@ impl Life {
             Err(other) => panic!("{other:?}"),
         };
         let known = self.known.get_mut(&P).expect("it is known");
-        if start > known.trims.1 {
-            known.trims.1 = start;
+        known.trims.1 = known.trims.1.max(start);
+        if start > 0 {
             self.tokens.insert(self.world.last_token(), (P, 0, start));
         }
     }

@@ -381,9 +381,9 @@ impl Partitions {
         if before.0 < 0 || before > end {
             return Err(LogError::OffsetOutOfRange { start, end });
         }
-        // An earlier deletion may not be on the followers yet, so a repetition is replicated, too.
+        // An earlier deletion may not be flushed or replicated yet, so a repetition is written, too.
         let before = before.max(start);
-        if before == start && (start == Offset(0) || partition.set().is_none()) {
+        if before == Offset(0) {
             return Ok(Deleted {
                 log_start: start,
                 settled: true,

@@ -131,12 +131,6 @@ impl Replicator {
         }
         let forgotten = |stream| seat.partitions.forgotten(seat.journal, stream);
         let differences = compare(&own, &held, forgotten);
-        let mut discarded = differences.discarded.iter();
-        if discarded.any(|stream| seat.partitions.may_repair_from(*stream, from)) {
-            // The follower may have the only good copy. It is asked again after the repair.
-            link.sending.sets.remove(&set);
-            return;
-        }
         self.on_compared(from, (set, epoch), differences, seat);
     }
 
@@ -150,16 +144,16 @@ impl Replicator {
             behind,
             discarded,
         }: Differences,
-        seat: &ShardStorage<'_>,
+        seat: &mut ShardStorage<'_>,
     ) {
         let may_lead =
             matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(from));
         let Some(link) = self.links.get_mut(&from) else {
             return;
         };
-        if !discarded.is_empty() && may_lead {
-            // It would take this node for the one that has lost records. It is asked again, until
-            // the quorum has put it out.
+        if !discarded.is_empty() && (may_lead || !may_discard(&discarded, from, seat)) {
+            // It is asked again. Until the controller has removed it from the ISR, it would take
+            // this node for the one that has lost records.
             link.sending.sets.remove(&set);
             return self.disqualify(set, from);
         }
@@ -294,6 +288,13 @@ struct Differences {
     /// Partitions in which it may have keys whose tombstones the leader has dropped. It truncates
     /// the whole log of these.
     discarded: Vec<StreamId>,
+}
+
+/// A follower may have the only good copy of a record. So before it discards its logs, the leader
+/// reads its own from the device, and asks the follower for what is damaged.
+fn may_discard(streams: &[StreamId], follower: NodeId, seat: &mut ShardStorage<'_>) -> bool {
+    let is_needed = |stream: &StreamId| seat.partitions.may_repair_from(*stream, follower);
+    !streams.iter().any(is_needed) && seat.journal.scrub_now(streams)
 }
 
 /// `forgotten`: as `Partitions::forgotten`.

@@ -29,6 +29,13 @@ pub struct Turn {
     last_token: u64,
 }
 
+/// Tokens also identify requests to other nodes, which may answer those of an earlier process of
+/// this node over the new link. So each process begins at another token: a millisecond has 2^20 of
+/// them, and the result is below 2^47, as tokens must stay below 2^48.
+fn first_token(now: Now) -> u64 {
+    (now.wall.0.unsigned_abs() % (1 << 27)) << 20
+}
+
 impl Turn {
     /// `shards`: all of them.
     pub fn new(own: ShardId, shards: &[ShardId], now: Now, random: Random) -> Self {
@@ -42,7 +49,7 @@ impl Turn {
             mesh_outbox: Vec::new(),
             errands: Vec::new(),
             chores: Vec::new(),
-            last_token: 0,
+            last_token: first_token(now),
         }
     }
 
@@ -62,5 +69,25 @@ impl Turn {
     pub fn next_token(&mut self) -> Token {
         self.last_token += 1;
         Token(self.last_token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Ticks, WallMs};
+
+    #[test]
+    fn a_restarted_process_does_not_use_the_tokens_of_the_one_before() {
+        let started_at = |ms: i64| {
+            let (ticks, wall) = (Ticks(0), WallMs(1_760_000_000_000 + ms));
+            let random = Random::with_seed(0);
+            Turn::new(ShardId::ZERO, &[], Now { ticks, wall }, random)
+        };
+        let mut first = started_at(0);
+
+        let last = (0..1_000_000).map(|_| first.next_token()).max();
+
+        assert!(Some(started_at(1).next_token()) > last);
     }
 }

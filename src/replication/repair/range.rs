@@ -24,6 +24,10 @@ impl Repairer {
         partitions.collect_damage(context.journal);
         let range = partitions.damaged_at(stream, from)?;
         let (readable_until, lost_until) = match &result {
+            // Compaction has left nothing of a range that is to be resynced.
+            Ok(entries) if entries.is_empty() && range.is_intact() => {
+                (Some(range.end.into()), None)
+            }
             Ok(entries) => (entries.last().map(|last| last.head.end()), None),
             Err(JournalError::Lost { first, end, .. }) => (Some(*first), Some(*end)),
             Err(_) => (None, None),

@@ -21,6 +21,7 @@ use crate::cluster::{
     Change, ChangeKind, Metadata, PartitionPlace, ReplicaSet, Topic, TopicChange,
 };
 use crate::groups::OFFSETS_TOPIC;
+use crate::journal::JournalError;
 use crate::log::{LogError, SetNumber};
 use crate::shard::clients::quotas::QuotaConfig;
 use crate::shard::config::groups::OwnConfig;
@@ -199,6 +200,8 @@ impl Shard {
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
         match partitions.delete(journal, place.stream) {
             Ok(()) | Err(LogError::UnknownPartition) => {}
+            // The node is stopping, or has logged the failure of its disk.
+            Err(LogError::Journal(JournalError::Stopped)) => {}
             Err(error) => tracing::error!(
                 ?error,
                 topic = &*topic.name,

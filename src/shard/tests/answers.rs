@@ -112,6 +112,18 @@ fn a_deletion_is_not_answered_before_its_flush_completes() {
     broker.answers_after_the_flush(socket, &deletion_of("t", &[(0, -1)]), 2);
 }
 
+/// The first deletion may not be flushed when a client repeats it after a timeout.
+#[test]
+fn a_repeated_deletion_is_not_answered_before_a_flush_either() {
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", 1);
+    let socket = broker.connect();
+    broker.produce(socket, "t", 0, b"x");
+    broker.ask(socket, &deletion_of("t", &[(0, 1)]), 2);
+
+    broker.answers_after_the_flush(socket, &deletion_of("t", &[(0, 1)]), 2);
+}
+
 #[test]
 fn an_epoch_ends_where_the_log_ends_in_every_version() {
     let mut broker = Broker::start(2);

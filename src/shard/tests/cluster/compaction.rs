@@ -297,16 +297,42 @@ fn a_deleted_key_does_not_come_back_with_a_repair_from_a_replica_that_has_compac
     assert!(!found.is_empty() && !found.contains(&b"deleted".to_vec()));
 }
 
-/// The follower has missed a tombstone that was dropped, so it has to truncate its whole log.
+/// The follower has missed a tombstone that the restarted leader may have dropped, so it has to
+/// truncate its whole log.
 #[test]
 fn a_follower_keeps_the_only_good_copy_until_the_leader_has_repaired_its_own() {
     // The leader tries a repair every 500 ms, so one of these returns comes just after an attempt.
     for away_ms in [600, 770, 940] {
-        check_repair_from_a_follower_that_returns_after(Span::millis(away_ms));
+        check_repair_from_a_returning_follower(|cluster, leader| {
+            cluster.kill(leader);
+            damage_the_only_value(cluster, leader);
+            cluster.boot(leader);
+            cluster.pass(Span::seconds(5));
+            cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 0, 0), 11);
+            cluster.pass(Span::millis(away_ms));
+        });
     }
 }
 
-fn check_repair_from_a_follower_that_returns_after(delay: Span) {
+#[test]
+fn a_follower_keeps_the_only_good_copy_of_a_record_whose_damage_was_not_known() {
+    check_repair_from_a_returning_follower(|cluster, leader| {
+        cluster.kill(leader);
+        cluster.boot(leader);
+        cluster.pass(Span::seconds(5));
+        damage_the_only_value(cluster, leader);
+    });
+}
+
+fn damage_the_only_value(cluster: &mut Cluster, node: usize) {
+    let disk = cluster.net.world(node).disk(ShardId::ZERO);
+    assert!(disk.rot_bytes(b"the only value"));
+    // Compaction may have left several copies.
+    while disk.rot_bytes(b"the only value") {}
+}
+
+/// `damage` gets the leader, and runs just before the follower returns.
+fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::formed(97);
     cluster.create_compacted_on(2, "0");
     let stream = cluster.place(TOPIC, 0).stream;
@@ -328,15 +354,7 @@ fn check_repair_from_a_follower_that_returns_after(delay: Span) {
         cluster.write(20 * round..20 * (round + 1));
         cluster.pass(Span::seconds(40));
     }
-    cluster.kill(leader);
-    let disk = cluster.net.world(leader).disk(ShardId::ZERO);
-    assert!(disk.rot_bytes(b"the only value"));
-    // Compaction may have left several copies.
-    while disk.rot_bytes(b"the only value") {}
-    cluster.boot(leader);
-    cluster.pass(Span::seconds(5));
-    cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 0, 0), 11);
-    cluster.pass(delay);
+    damage(&mut cluster, leader);
 
     cluster.boot(follower);
     cluster.until_whole();

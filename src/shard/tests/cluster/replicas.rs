@@ -381,9 +381,9 @@ fn read(
     journal.read_at_boot(directory, stream, first).ok()
 }
 
-/// Without the time at which each wrote last, which a node takes from its own clock.
-/// Without what replicas may differ in. The coordinator's epoch can be that of a repeated marker
-/// which was truncated: it is then too high, which fences only coordinators that are deposed.
+/// Without the time at which each wrote last, which a node takes from its own clock, and without
+/// the coordinator's epoch. That can be the one of a repeated marker which was truncated: it is
+/// then too high, which fences only coordinators that are deposed.
 fn producers_in(partitions: &Partitions, stream: StreamId, now: Now) -> Vec<ProducerFacts> {
     let all = partitions.producers(stream, now).into_iter().flatten();
     all.map(|facts| ProducerFacts {

@@ -61,6 +61,7 @@ impl Run {
         })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));
+        (self.tombstones.iter()).for_each(|it| it.count_compacted(&mut self.sim));
         Some(())
     }
 

@@ -9,8 +9,8 @@
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
 //! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
-//! `deleted_offsets`, `admin` and `unclean`. `faults` and `outage` break things. `run` puts them
-//! together, and `checks` ends each run.
+//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults` and `outage` break things. `run`
+//! puts them together, and `checks` ends each run.
 
 mod admin;
 mod checks;
@@ -26,6 +26,7 @@ mod run;
 mod scenario;
 mod sender;
 mod sim;
+mod tombstones;
 mod transactional_offsets;
 mod transactions;
 mod unclean;
@@ -39,7 +40,8 @@ use run::run;
 const KEPT_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
     30, 31, 32, 33, 1149, 1151, 1204, 2143, 2238, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179,
-    21008, 22032, 22081, 22087, 22204, 25078, 25120, 25229, 25330, 30115, 30182,
+    21008, 22032, 22081, 22087, 22204, 25078, 25120, 25229, 25330, 30115, 30182, 31362, 32058,
+    33930, 35403, 35728, 36691, 37183, 38281, 38381, 38563, 39415, 39750, 39802,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;
@@ -72,6 +74,7 @@ const EVENTS: &[&str] = &[
     "event: records lost by an unclean election",
     "event: records truncated",
     "event: snapshot on a running node",
+    "event: tombstones compacted",
     "fault: bit flipped anywhere",
     "fault: bit flipped in a record",
     "fault: disk emptied",

@@ -15,8 +15,9 @@ use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Scenario};
 use super::sim::{Sim, is_logged};
+use super::tombstones::{Tombstones, has_tombstones};
 use super::transactions::Transactor;
-use super::unclean::UncleanPartition;
+use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
 use crate::base::Span;
 use crate::base::random::Random;
 use crate::base::scale::scale_down;
@@ -56,6 +57,8 @@ pub struct Run {
     pub consumers: Vec<Consumer>,
     pub groups: Option<Groups>,
     pub unclean: Option<UncleanPartition>,
+    has_tombstones: bool,
+    pub tombstones: Option<Tombstones>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
@@ -124,6 +127,8 @@ impl Run {
             consumers: Vec::new(),
             groups: None,
             unclean: None,
+            has_tombstones: nodes > 1 && has_tombstones(seed),
+            tombstones: None,
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
             is_writing: true,
@@ -150,7 +155,10 @@ impl Run {
         }
         self.inject_faults(Span(duration.0 / 2));
         self.is_administered = false;
-        if self.sim.random.one_in(3) {
+        // A rollback can go unnoticed if the only other eligible replica stays away for seconds.
+        let may_stay_away =
+            self.sim.scenario.disk_loss != DiskLoss::Replaced || self.sim.suspects.is_empty();
+        if self.sim.random.one_in(3) && may_stay_away {
             repair_all(&mut self.sim);
             self.check_status();
         }
@@ -210,6 +218,7 @@ impl Run {
         }
         let sim = &mut self.sim;
         self.unclean = (sim.scenario.has_unclean_elections).then(|| UncleanPartition::create(sim));
+        self.tombstones = self.has_tombstones.then(|| Tombstones::create(sim));
         sim.follow_metadata();
         let topic = sim.metadata.topic(FIRST_TOPIC)?.id;
         let mut random = || Random::with_seed(sim.random.next_u64());
@@ -237,7 +246,9 @@ impl Run {
     fn heal(&mut self) -> Option<()> {
         repair_all(&mut self.sim);
         let was_administered = std::mem::take(&mut self.is_administered);
+        let mut operator = None;
         self.until("the cluster does not heal", |run| {
+            elect_after_last_disk_is_lost(&mut run.sim, &mut operator);
             for node in 0..run.sim.cluster.nodes {
                 if !run.sim.cluster.is_up(node) {
                     restart(&mut run.sim, node);
@@ -245,6 +256,7 @@ impl Run {
             }
             run.admin.is_idle() && run.sim.is_healthy()
         })?;
+        (operator.iter_mut()).for_each(|it| it.give_up(&mut self.sim.cluster));
         self.is_administered = was_administered;
         Some(())
     }
@@ -322,6 +334,7 @@ impl Run {
             groups.streams.step(sim);
             groups.share.step(sim);
             groups.deleted_offsets.step(sim);
+            self.tombstones.iter_mut().for_each(|it| it.step(sim));
         }
     }
 }

@@ -7,6 +7,7 @@ use super::super::Cluster;
 use super::super::clients::{Answer, Line, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{Scenario, UNCLEAN_TOPIC};
+use super::tombstones::TOMBSTONES_TOPIC;
 use crate::base::random::Random;
 use crate::base::{ShardId, Ticks};
 use crate::cluster::{Metadata, PartitionPlace, ReplicaSet};
@@ -89,7 +90,8 @@ impl Sim {
             return;
         }
         let topics = self.metadata.topics();
-        for topic in topics.filter(|it| !it.is_internal() && *it.name != *UNCLEAN_TOPIC) {
+        let is_in_ledger = |name: &str| ![UNCLEAN_TOPIC, TOMBSTONES_TOPIC].contains(&name);
+        for topic in topics.filter(|it| !it.is_internal() && is_in_ledger(&it.name)) {
             let id = |index| PartitionId {
                 topic: topic.id,
                 index,

@@ -3,7 +3,7 @@
 //! acknowledged after the last election, and the other partitions of its set must lose nothing.
 
 use super::super::clients::{Answer, Line};
-use super::scenario::UNCLEAN_TOPIC;
+use super::scenario::{DiskLoss, UNCLEAN_TOPIC};
 use super::sim::Sim;
 use crate::base::{Span, Ticks};
 use crate::cluster::{MINIMUM, PartitionPlace};
@@ -34,6 +34,44 @@ fn place(sim: &Sim) -> Option<PartitionPlace> {
 fn leader(sim: &Sim) -> Option<(usize, LeaderEpoch)> {
     let (node, epoch) = sim.metadata.leader_of(place(sim)?)?;
     Some((usize::from(node.0), epoch))
+}
+
+fn election_of(topic: &str, partition: u32) -> ElectLeadersRequest {
+    let partition = TopicPartitions::default()
+        .with_topic(name(topic))
+        .with_partitions(vec![partition as i32]);
+    ElectLeadersRequest::default()
+        .with_election_type(1)
+        .with_topic_partitions(Some(vec![partition]))
+}
+
+/// With a minimum of one, the ISR can shrink to a node whose disk is emptied, before the controller
+/// knows that. Nobody can tell then that another replica is complete, so the operator has to elect
+/// it. The ledger still checks that nothing is lost.
+pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<Line>) {
+    if sim.scenario.disk_loss != DiskLoss::Replaced {
+        return;
+    }
+    let needs_election = |place: &PartitionPlace| {
+        let set = place.set.and_then(|set| sim.metadata.set(set));
+        set.is_some_and(|set| {
+            let has_candidate = set.nodes.iter().any(|node| set.may_lead(*node));
+            let are_running = set.candidates.logs.len() == set.nodes.len();
+            set.kind.min_in_sync == 1 && !has_candidate && are_running
+        })
+    };
+    let request = sim.metadata.topics().find_map(|topic| {
+        let place = topic.partitions().find(needs_election)?;
+        Some(election_of(&topic.name, place.partition))
+    });
+    let Some(request) = request else {
+        return;
+    };
+    let operator = operator.get_or_insert_with(|| sim.line());
+    if let Answer::Came(_) = operator.ask(&mut sim.cluster, || request, 2) {
+        sim.event("admin: election after the last disk was lost", "");
+        operator.give_up(&mut sim.cluster);
+    }
 }
 
 impl UncleanPartition {
@@ -85,13 +123,8 @@ impl UncleanPartition {
 
     fn elect(&mut self, sim: &mut Sim) {
         self.may_elect_until = sim.now() + ELECTION_DELAY_MAX;
-        let partition = TopicPartitions::default()
-            .with_topic(name(UNCLEAN_TOPIC))
-            .with_partitions(vec![0]);
-        let request = ElectLeadersRequest::default()
-            .with_election_type(1)
-            .with_topic_partitions(Some(vec![partition]));
-        if let Answer::Came(response) = self.operator.ask(&mut sim.cluster, || request, 2) {
+        let request = || election_of(UNCLEAN_TOPIC, 0);
+        if let Answer::Came(response) = self.operator.ask(&mut sim.cluster, request, 2) {
             let mut results = response.replica_election_results.iter();
             if results.any(|it| it.partition_result[0].error_code == 0) {
                 sim.event("admin: unclean election", "");
