@@ -113,6 +113,7 @@ impl Run {
             flushed: Default::default(),
             metadata: Default::default(),
             suspects: BTreeSet::new(),
+            had_minimum_of_one: BTreeSet::new(),
             tally: Tally::default(),
             events: Vec::new(),
             violations: BTreeMap::new(),

@@ -10,7 +10,7 @@ use super::scenario::{Scenario, UNCLEAN_TOPIC};
 use super::tombstones::TOMBSTONES_TOPIC;
 use crate::base::random::Random;
 use crate::base::{ShardId, Ticks};
-use crate::cluster::{Metadata, PartitionPlace, ReplicaSet};
+use crate::cluster::{Metadata, PartitionPlace, ReplicaSet, Uuid};
 use crate::runtime::sim::Tally;
 use crate::shard::clients::listeners::ListenState;
 use crate::shard::tests::name;
@@ -28,6 +28,8 @@ pub struct Sim {
     pub metadata: Metadata,
     /// Nodes whose disks have lost data since the cluster was last healthy.
     pub suspects: BTreeSet<usize>,
+    /// The topics whose minimum of in-sync replicas has been one at some time.
+    pub had_minimum_of_one: BTreeSet<Uuid>,
     pub tally: Tally,
     /// What has happened, in order.
     pub events: Vec<String>,
@@ -88,6 +90,14 @@ impl Sim {
         }
         if self.metadata.version() == before {
             return;
+        }
+        for topic in self.metadata.topics() {
+            let mut sets = topic
+                .partitions()
+                .filter_map(|it| self.metadata.set(it.set?));
+            if sets.any(|set| set.minimum() == 1) {
+                self.had_minimum_of_one.insert(topic.id);
+            }
         }
         let topics = self.metadata.topics();
         let is_in_ledger = |name: &str| ![UNCLEAN_TOPIC, TOMBSTONES_TOPIC].contains(&name);

@@ -54,16 +54,16 @@ pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<Line>)
     }
     let needs_election = |place: &PartitionPlace| {
         let set = place.set.and_then(|set| sim.metadata.set(set));
-        set.is_some_and(|set| {
-            let has_candidate = set.nodes.iter().any(|node| set.may_lead(*node));
-            let are_running = set.candidates.logs.len() == set.nodes.len();
-            set.kind.min_in_sync == 1 && !has_candidate && are_running
-        })
+        // Running replicas report their logs.
+        set.is_some_and(|set| set.is_lost() && set.candidates.logs.len() == set.nodes.len())
     };
-    let request = sim.metadata.topics().find_map(|topic| {
+    let topics = sim.metadata.topics();
+    let mut topics = topics.filter(|it| sim.had_minimum_of_one.contains(&it.id));
+    let request = topics.find_map(|topic| {
         let place = topic.partitions().find(needs_election)?;
         Some(election_of(&topic.name, place.partition))
     });
+    drop(topics);
     let Some(request) = request else {
         return;
     };
