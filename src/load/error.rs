@@ -93,6 +93,10 @@ impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Plan(why) => write!(f, "this plan cannot be run: {why}"),
+            // A socket reports its timeout as EAGAIN, whose text would mislead.
+            Self::Socket { doing, error } if error.kind() == io::ErrorKind::WouldBlock => {
+                write!(f, "{doing}: timed out")
+            }
             Self::Socket { doing, error } => write!(f, "{doing}: {error}"),
             Self::Unreachable { address, error } => write!(f, "connecting to {address}: {error}"),
             Self::Topic { name, why } => write!(f, "topic {name} {why}"),
@@ -122,3 +126,15 @@ impl fmt::Display for LoadError {
 }
 
 impl std::error::Error for LoadError {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timeout_of_a_socket_is_called_a_timeout() {
+        let error = LoadError::socket("asking the broker")(io::ErrorKind::WouldBlock.into());
+
+        assert_eq!(error.to_string(), "asking the broker: timed out");
+    }
+}

@@ -381,7 +381,7 @@ impl Partitions {
         if before.0 < 0 || before > end {
             return Err(LogError::OffsetOutOfRange { start, end });
         }
-        // An earlier deletion may not be flushed or replicated yet, so a repetition is written, too.
+        // An earlier deletion may not be durable yet, so a repetition is written, too.
         let before = before.max(start);
         if before == Offset(0) {
             return Ok(Deleted {

@@ -9,8 +9,8 @@
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
 //! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
-//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults` and `outage` break things. `run`
-//! puts them together, and `checks` ends each run.
+//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults` and `outage` break things.
+//! `run` puts them together, and `checks` ends each run.
 
 mod admin;
 mod checks;

@@ -10,6 +10,8 @@ pub const HUGE_BATCH_BYTES: usize = 17 << 20;
 
 /// The topic of `has_unclean_elections`.
 pub const UNCLEAN_TOPIC: &str = "unclean";
+/// It is not in the ledger, whose records all have a value.
+pub const TOMBSTONES_TOPIC: &str = "tombstones";
 
 /// How long a pass of the scrub takes, in runs that wait for one.
 pub const SCRUB_INTERVAL: Span = Span::seconds(5);

@@ -2,14 +2,13 @@
 //! replica that misses a tombstone keeps its key, which the comparison of the replicas then finds.
 
 use super::super::clients::{Answer, Line};
+use super::scenario::TOMBSTONES_TOPIC;
 use super::sim::Sim;
 use crate::base::Span;
 use crate::base::random::Random;
 use crate::shard::tests::{creation, produce_of};
 use crate::wire::batch::{BatchBuilder, NewRecord};
 
-/// It is not in the ledger, whose records all have a value.
-pub const TOMBSTONES_TOPIC: &str = "tombstones";
 /// A key is deleted after this many later ones were written.
 const KEYS_ALIVE: usize = 20;
 
