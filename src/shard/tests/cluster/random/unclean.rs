@@ -45,9 +45,9 @@ fn election_of(topic: &str, partition: u32) -> ElectLeadersRequest {
         .with_topic_partitions(Some(vec![partition]))
 }
 
-/// With a minimum of one, the ISR can shrink to a node whose disk is emptied, before the controller
-/// knows that. Nobody can tell then that another replica is complete, so the operator has to elect
-/// it. The ledger still checks that nothing is lost.
+/// Requests an unclean election for a partition whose only in-sync replica has lost its disk. With
+/// `min.insync.replicas=1` the controller cannot know whether another replica is complete, so it
+/// waits for the operator. The ledger still checks that no record is lost.
 pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<Line>) {
     if sim.scenario.disk_loss != DiskLoss::Replaced {
         return;
