@@ -29,6 +29,11 @@ impl Receiving {
         self.staged.push_back(group);
     }
 
+    /// True if a frame waits to be handled, or can be confirmed.
+    pub fn has_work(&self, flushed: Sequence) -> bool {
+        !self.inbox.is_empty() || self.staged.front().is_some_and(|own| *own <= flushed)
+    }
+
     /// How many frames can be confirmed, if there are more than before.
     pub fn confirm(&mut self, flushed: Sequence) -> Option<u64> {
         let before = self.stored;

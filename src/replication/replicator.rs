@@ -47,7 +47,7 @@ pub enum IsrChange {
         /// and may never have been acknowledged.
         is_committed: bool,
     },
-    /// This shard leads it in this epoch, and has lost a part of it, which `to` has.
+    /// This shard leads the set in this epoch and has lost records. `to` has all committed ones.
     Resign {
         set: SetId,
         epoch: LeaderEpoch,
@@ -94,6 +94,14 @@ pub struct Link {
     pub since: Ticks,
     pub sending: Sending,
     pub receiving: Receiving,
+}
+
+impl Link {
+    /// True if the link may have frames to handle, send or confirm. In most turns it has none.
+    fn has_work(&self, sealed: Sequence, flushed: Sequence) -> bool {
+        let may_send = self.sending.sent != sealed || self.sending.may_lack;
+        self.is_up && (may_send || self.receiving.has_work(flushed))
+    }
 }
 
 /// Replication state of one shard: its role in each replica set, and its links to peers.
@@ -522,23 +530,28 @@ impl Replicator {
     /// commits what enough replicas have. Returns links to be closed, as what came is malformed.
     pub fn end_turn(&mut self, seat: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
-        let nodes: Vec<NodeId> = self.links.keys().copied().collect();
+        let (sealed, flushed) = (seat.journal.sealed(), seat.journal.flushed());
+        let stored = if planted!(self, StagedConfirmed) {
+            Sequence(u64::MAX)
+        } else {
+            flushed
+        };
+        let busy = self
+            .links
+            .iter()
+            .filter(|(_, it)| it.has_work(sealed, stored));
+        let nodes: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
         for node in nodes {
             if !self.read_inbox(node, seat, now) {
                 broken.push(node);
             }
             self.push(node, seat, now);
             self.fill_all(node, seat, now);
-            let flushed = match planted!(self, StagedConfirmed) {
-                true => Sequence(u64::MAX),
-                false => seat.journal.flushed(),
-            };
             let link = self.links.get_mut(&node);
-            if let Some(frames) = link.and_then(|it| it.receiving.confirm(flushed)) {
+            if let Some(frames) = link.and_then(|it| it.receiving.confirm(stored)) {
                 self.out.push((node, Frame::Confirmed { frames }));
             }
         }
-        let flushed = seat.journal.flushed();
         let progress = (flushed, seat.journal.sealed(), self.inputs);
         if std::mem::replace(&mut self.progress, progress) != progress {
             self.commit(seat);
