@@ -75,7 +75,7 @@ impl<M: Machine> World<M> {
 impl<M: Machine> World<M> {
     /// When the next thing happens here.
     pub(super) fn due_at(&self) -> Option<Ticks> {
-        self.queue.keys().next().map(|(time, _)| *time)
+        self.queue.due_at()
     }
 
     /// Other worlds have gone on meanwhile. Nothing was due here.

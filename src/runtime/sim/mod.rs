@@ -21,6 +21,7 @@ mod logged;
 mod migration;
 mod net;
 mod network;
+mod queue;
 mod step;
 
 pub use directory::SimDirectory;

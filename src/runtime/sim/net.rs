@@ -14,6 +14,7 @@ use bytes::Bytes;
 use tracing::debug_span;
 
 use super::network::Packet;
+use super::queue::EventQueue;
 use super::world::{Notice, START, SocketId, World};
 use crate::base::random::Random;
 use crate::base::{Span, Ticks};
@@ -86,8 +87,7 @@ pub struct Net<M: Machine> {
     cuts: BTreeSet<(usize, usize)>,
     /// By sender and receiver. Links that are not listed are as fast as `delay_max` says.
     speeds: BTreeMap<(usize, usize), LinkSpeed>,
-    queue: BTreeMap<(Ticks, u64), Hop>,
-    order: u64,
+    queue: EventQueue<Hop>,
     weather: Random,
     /// The longest that a packet takes from one world to another.
     pub delay_max: Span,
@@ -106,8 +106,7 @@ impl<M: Machine> Net<M> {
             held_up: BTreeSet::new(),
             cuts: BTreeSet::new(),
             speeds: BTreeMap::new(),
-            queue: BTreeMap::new(),
-            order: 0,
+            queue: EventQueue::new(),
             weather: Random::with_seed(seed).fork(7),
             delay_max: Span::micros(200),
             patience: Span::seconds(10),
@@ -197,14 +196,16 @@ impl<M: Machine> Net<M> {
     /// `until`.
     pub fn next(&mut self, until: Ticks) -> Option<(usize, Notice)> {
         loop {
-            self.let_go_on();
+            if !self.held_up.is_empty() {
+                self.let_go_on();
+            }
             let Some((time, node)) = self.earliest().filter(|(time, _)| *time <= until) else {
                 self.now = self.now.max(until);
                 return None;
             };
             self.now = self.now.max(time);
             let Some(node) = node else {
-                let (_, hop) = self.queue.pop_first().expect("it is the earliest");
+                let (_, hop) = self.queue.pop_until(time).expect("it is the earliest");
                 self.happen(hop);
                 continue;
             };
@@ -218,15 +219,14 @@ impl<M: Machine> Net<M> {
 
     /// The time of what is due first, and in which world; None: in the network.
     fn earliest(&self) -> Option<(Ticks, Option<usize>)> {
-        let own = self.queue.keys().next().map(|(time, _)| (*time, None));
+        let own = self.queue.due_at().map(|time| (time, None));
         let worlds = self.worlds.iter().enumerate();
         let worlds = worlds.filter_map(|(node, world)| Some((world.due_at()?, Some(node))));
         own.into_iter().chain(worlds).min()
     }
 
     fn schedule(&mut self, time: Ticks, hop: Hop) {
-        self.order += 1;
-        self.queue.insert((time, self.order), hop);
+        self.queue.push(time, hop);
     }
 
     fn delay(&mut self) -> Span {

@@ -57,7 +57,8 @@ impl<M: Machine> World<M> {
         if !self.seats[seat].turn_is_due {
             self.seats[seat].turn_is_due = true;
             let core = seat % self.core_free_at.len();
-            let start = self.core_free_at[core].max(self.now) + Span(self.pace.below(2_000));
+            let delay = Span(self.pace.below(self.turn_delay_max.0));
+            let start = self.core_free_at[core].max(self.now) + delay;
             self.schedule(start, Due::Turn(seat));
         }
     }
@@ -393,7 +394,10 @@ impl<M: Machine> World<M> {
         let Some(link) = self.links.get_mut(&socket).filter(|link| link.machine_open) else {
             return;
         };
-        let (leaving, through) = link.leave(window);
+        let (mut leaving, through) = link.leave(window);
+        if self.merges_pieces && leaving.len() > 1 {
+            leaving = vec![leaving.concat().into()];
+        }
         let seat = usize::from(link.shard.0);
         let connection = link.connection;
         let is_done = link.close_when_sent && !link.has_unsent();

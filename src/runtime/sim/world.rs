@@ -13,6 +13,7 @@ use super::dial::Caller;
 use super::disk::SimDisk;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::network::{Link, NetworkFaults, Packet};
+use super::queue::EventQueue;
 use crate::base::random::Random;
 use crate::base::{Now, ShardId, Span, Ticks, WallMs};
 use crate::runtime::block::BlockPool;
@@ -92,9 +93,6 @@ pub(super) struct Seat<M: Machine> {
     pub last_mesh: BTreeMap<ShardId, Ticks>,
 }
 
-/// What will happen, by time and then by the order of asking; with the life that asked.
-type Queue<T> = BTreeMap<(Ticks, u64), (u64, Due<T>)>;
-
 pub struct World<M: Machine> {
     pub(super) now: Ticks,
     wall_base: i64,
@@ -102,8 +100,8 @@ pub struct World<M: Machine> {
     pub is_clock_synchronised: bool,
     /// How far this process's monotonic clock is ahead of the world's.
     pub(super) clock_base: u64,
-    pub(super) queue: Queue<M::Message>,
-    pub(super) order: u64,
+    /// Each event with the life of the process that scheduled it.
+    pub(super) queue: EventQueue<(u64, Due<M::Message>)>,
     /// Counts the lives of the process.
     pub(super) life: u64,
     pub(super) seats: Vec<Seat<M>>,
@@ -124,6 +122,11 @@ pub struct World<M: Machine> {
     /// A second port of the start, where the shards take connections of other nodes.
     pub nodes_port: Option<u16>,
     pub network: NetworkFaults,
+    /// The longest that a shard with an event waits for its core. On a busy machine that is long,
+    /// and one turn then handles many events.
+    pub turn_delay_max: Span,
+    /// The pieces of a send travel as one packet instead of one each, which is faster to simulate.
+    pub merges_pieces: bool,
     pub(super) plant: Option<Plant>,
     /// For `Plant::BytesOfAnother`.
     pub(super) last_received: Bytes,
@@ -164,8 +167,7 @@ impl<M: Machine> World<M> {
             wall_base: 1_760_000_000_000,
             is_clock_synchronised: false,
             clock_base: 0,
-            queue: BTreeMap::new(),
-            order: 0,
+            queue: EventQueue::new(),
             life: 0,
             seats: seats.collect(),
             actions: Actions::default(),
@@ -178,6 +180,8 @@ impl<M: Machine> World<M> {
             taken_ports: BTreeSet::new(),
             nodes_port: None,
             network: NetworkFaults::NONE,
+            turn_delay_max: Span::micros(2),
+            merges_pieces: false,
             plant: None,
             last_received: Bytes::new(),
             pool: BlockPool::default(),
@@ -374,11 +378,7 @@ impl<M: Machine> World<M> {
 
     /// Lets time pass until something concerns the caller, or until `until`.
     pub fn next(&mut self, until: Ticks) -> Option<Notice> {
-        while let Some(entry) = self.queue.first_entry() {
-            if entry.key().0 > until {
-                break;
-            }
-            let ((time, _), (life, due)) = entry.remove_entry();
+        while let Some((time, (life, due))) = self.queue.pop_until(until) {
             self.now = self.now.max(time);
             if let Some(notice) = self.happen(life, due) {
                 return Some(notice);
@@ -389,8 +389,6 @@ impl<M: Machine> World<M> {
     }
 
     pub(super) fn schedule(&mut self, time: Ticks, due: Due<M::Message>) {
-        self.order += 1;
-        let key = (time.max(self.now), self.order);
-        self.queue.insert(key, (self.life, due));
+        self.queue.push(time.max(self.now), (self.life, due));
     }
 }

@@ -23,6 +23,7 @@ impl Run {
     pub fn check_all(&mut self) -> Option<()> {
         let before = self.progress();
         self.until("a client does not go on", |run| {
+            run.sim.keep_active();
             let now = run.progress();
             before
                 .iter()

@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use super::super::clients::{Answer, Line};
 use super::ledger::{PartitionId, RecordId, Transaction, record_in};
 use super::sim::{Leader, Sim};
-use crate::base::Span;
 use crate::shard::tests::fetch_of;
 use crate::wire::batch::{BatchHeader, Marker, records};
-use crate::wire::messages::FetchRequest;
 use crate::wire::messages::fetch_response::PartitionData;
 
 pub const UNCOMMITTED_READ: &str = "an aborted or open transaction was read as committed";
@@ -47,14 +45,6 @@ impl Consumer {
         }
     }
 
-    fn request(&self) -> FetchRequest {
-        let mut request = fetch_of(&[("", self.partition.index, self.position)], 200, 1);
-        request.isolation_level = i8::from(self.reads_committed);
-        request.topics[0].topic_id = self.partition.topic;
-        request.topics[0].partitions[0].current_leader_epoch = self.leader.epoch;
-        request
-    }
-
     pub fn step(&mut self, sim: &mut Sim) {
         self.line.node = self.leader.find(sim, self.partition);
         if self.line.node.is_none() {
@@ -63,8 +53,14 @@ impl Consumer {
         if !self.line.waits() {
             self.deleted_below = sim.ledger.partitions[&self.partition].deletion_confirmed;
         }
-        let request = self.request();
-        let response = match self.line.ask(&mut sim.cluster, || request, 13) {
+        let request = || {
+            let mut request = fetch_of(&[("", self.partition.index, self.position)], 200, 1);
+            request.isolation_level = i8::from(self.reads_committed);
+            request.topics[0].topic_id = self.partition.topic;
+            request.topics[0].partitions[0].current_leader_epoch = self.leader.epoch;
+            request
+        };
+        let response = match self.line.ask(&mut sim.cluster, request, 13) {
             Answer::None => return,
             Answer::Failed => return self.leader.node = None,
             Answer::Came(response) => response,
@@ -102,7 +98,7 @@ impl Consumer {
         }
         self.read_batches(sim, data, name);
         self.is_at_end = (0..=self.position).contains(&told) && data.last_stable_offset == told;
-        self.line.rest(&sim.cluster, Span::millis(50));
+        self.line.rest(&sim.cluster, sim.pause(50));
     }
 
     fn read_batches(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {

@@ -11,9 +11,15 @@ use crate::base::ShardId;
 pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
 
 fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
-    let starts = bytes.iter().enumerate();
-    let starts = starts.filter(|(_, byte)| **byte == VALUE_PREFIX[0]);
-    found.extend(starts.filter_map(|(at, _)| record_in(&bytes[at..])));
+    // Most of a write is padding, which `contains` passes a word at a time.
+    const CHUNK_BYTES: usize = 256;
+    let chunks = (0..).step_by(CHUNK_BYTES).zip(bytes.chunks(CHUNK_BYTES));
+    for (start, chunk) in chunks.filter(|(_, chunk)| chunk.contains(&VALUE_PREFIX[0])) {
+        let starts = (start..)
+            .zip(chunk)
+            .filter(|(_, byte)| **byte == VALUE_PREFIX[0]);
+        found.extend(starts.filter_map(|(at, _)| record_in(&bytes[at..])));
+    }
 }
 
 impl Sim {

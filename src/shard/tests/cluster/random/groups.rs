@@ -225,7 +225,7 @@ impl ShareMember {
             }
             self.acquired.push((first, last, ACCEPT));
         }
-        self.line.rest(&sim.cluster, Span::millis(50));
+        self.line.rest(&sim.cluster, sim.pause(50));
     }
 
     fn reset_session(&mut self, sim: &mut Sim) {

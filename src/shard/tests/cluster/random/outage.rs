@@ -10,14 +10,29 @@ use crate::cluster::Metadata;
 impl Run {
     /// All nodes lose power, or several stop one after the other. Some lose their disks meanwhile.
     /// They return in any order.
-    pub fn outage(&mut self) {
-        let mut nodes = self.shuffled((0..self.sim.cluster.nodes).collect());
+    pub fn outage(&mut self) -> Option<()> {
+        // A backup from before the healing may have records that are truncated during it.
+        self.back_up_all();
+        self.heal()?;
         if self.sim.scenario.disk_loss == DiskLoss::Replaced {
             self.sim.suspects.clear();
-            let all = nodes.iter();
-            all.for_each(|node| self.faults.back_up(&mut self.sim, *node));
         }
-        self.pass(Span::millis(300));
+        if self.sim.random.one_in(2) {
+            self.back_up_all();
+        }
+        self.pass_under_load(Span::millis(300));
+        self.stop_and_restart();
+        Some(())
+    }
+
+    fn back_up_all(&mut self) {
+        if self.sim.scenario.disk_loss == DiskLoss::Replaced {
+            (0..self.sim.cluster.nodes).for_each(|node| self.faults.back_up(&mut self.sim, node));
+        }
+    }
+
+    fn stop_and_restart(&mut self) {
+        let mut nodes = self.shuffled((0..self.sim.cluster.nodes).collect());
         // What a controller has proposed may still be committed after it has stopped.
         let mut proposed = Vec::new();
         if self.sim.random.one_in(2) {
@@ -31,7 +46,7 @@ impl Run {
                 proposed.extend(self.proposed_by(*node));
                 self.sim.cluster.kill(*node);
                 let gap = pick(&mut self.sim.random, &[5, 100, 400]);
-                self.pass(Span::millis(gap));
+                self.pass_under_load(Span::millis(gap));
             }
         }
         proposed.extend((0..self.sim.cluster.nodes).filter_map(|node| self.proposed_by(node)));

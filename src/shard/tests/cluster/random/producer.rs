@@ -6,10 +6,13 @@ use super::ledger::PartitionId;
 use super::scenario::HUGE_BATCH_BYTES;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
+use crate::base::{Seldom, Span};
 use crate::wire::messages::InitProducerIdRequest;
 
 /// The application blocks while this many batches of a partition are not acknowledged.
 const QUEUED_MAX: usize = 8;
+/// Every partition gets a record this often, which the check of the status relies on.
+const IDLE_MAX: Span = Span::seconds(2);
 
 pub struct Producer {
     number: usize,
@@ -17,6 +20,8 @@ pub struct Producer {
     /// Producer id and epoch.
     identity: Option<(i64, i16)>,
     pub senders: Vec<Sender>,
+    /// When it last wrote to all partitions at once.
+    rounds: Seldom,
 }
 
 impl Producer {
@@ -26,6 +31,7 @@ impl Producer {
             line: sim.line(),
             identity: None,
             senders: Vec::new(),
+            rounds: Seldom::default(),
         }
     }
 
@@ -58,9 +64,10 @@ impl Producer {
             transactional_id: None,
             version: 13,
         };
+        let is_overdue = self.rounds.may(sim.now(), IDLE_MAX);
         let mut needs_epoch = false;
         for sender in &mut self.senders {
-            if is_writing && sim.random.one_in(20) {
+            if is_writing && (is_overdue || sim.is_due(20)) {
                 let burst = if sim.random.one_in(4) { 6 } else { 1 };
                 for _ in 0..burst.min(QUEUED_MAX.saturating_sub(sender.queued())) {
                     let sizes = draw_sizes(sim);

@@ -15,7 +15,7 @@ use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Scenario};
 use super::sim::{Sim, is_logged};
-use super::tombstones::{Tombstones, has_tombstones};
+use super::tombstones::Tombstones;
 use super::transactions::Transactor;
 use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
 use crate::base::Span;
@@ -57,7 +57,6 @@ pub struct Run {
     pub consumers: Vec<Consumer>,
     pub groups: Option<Groups>,
     pub unclean: Option<UncleanPartition>,
-    has_tombstones: bool,
     pub tombstones: Option<Tombstones>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
@@ -114,6 +113,7 @@ impl Run {
             metadata: Default::default(),
             suspects: BTreeSet::new(),
             had_minimum_of_one: BTreeSet::new(),
+            active_until: Default::default(),
             tally: Tally::default(),
             events: Vec::new(),
             violations: BTreeMap::new(),
@@ -128,7 +128,6 @@ impl Run {
             consumers: Vec::new(),
             groups: None,
             unclean: None,
-            has_tombstones: nodes > 1 && has_tombstones(seed),
             tombstones: None,
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
@@ -148,8 +147,7 @@ impl Run {
             self.producers[0].send_huge_batch(&mut self.sim);
         }
         if self.sim.random.one_in(2) {
-            self.heal()?;
-            self.outage();
+            self.outage()?;
             if self.sim.scenario.disk_loss == DiskLoss::Replaced {
                 self.heal()?;
             }
@@ -219,7 +217,7 @@ impl Run {
         }
         let sim = &mut self.sim;
         self.unclean = (sim.scenario.has_unclean_elections).then(|| UncleanPartition::create(sim));
-        self.tombstones = self.has_tombstones.then(|| Tombstones::create(sim));
+        self.tombstones = sim.scenario.has_tombstones.then(|| Tombstones::create(sim));
         sim.follow_metadata();
         let topic = sim.metadata.topic(FIRST_TOPIC)?.id;
         let mut random = || Random::with_seed(sim.random.next_u64());
@@ -238,13 +236,14 @@ impl Run {
     fn inject_faults(&mut self, span: Span) {
         let end = self.sim.now() + span;
         while self.sim.now() < end {
+            self.sim.keep_active();
             self.step();
             self.faults.step(&mut self.sim);
         }
     }
 
     /// Repairs everything, starts all nodes, and waits until the cluster is healthy.
-    fn heal(&mut self) -> Option<()> {
+    pub fn heal(&mut self) -> Option<()> {
         repair_all(&mut self.sim);
         let was_administered = std::mem::take(&mut self.is_administered);
         let mut operator = None;
@@ -267,6 +266,12 @@ impl Run {
         while self.sim.now() < end {
             self.step();
         }
+    }
+
+    /// As `pass`, while clients write at the rate of the scenario.
+    pub fn pass_under_load(&mut self, span: Span) {
+        self.sim.active_until = self.sim.now() + span;
+        self.pass(span);
     }
 
     /// Steps until the condition holds. If it never does, that is a violation of `check`.
@@ -327,7 +332,7 @@ impl Run {
             .for_each(|it| it.step(sim, is_writing));
         if is_writing {
             // Commits would otherwise be most of what a run writes.
-            if sim.random.one_in(8) {
+            if sim.random.one_in(sim.pause(40).0 / STEP.0) {
                 groups.committer.step(&mut sim.cluster);
                 groups.owners.step(&mut sim.cluster);
             }

@@ -53,6 +53,10 @@ pub struct Scenario {
     pub duration: Span,
     /// One more partition gets an unclean leader whenever it has none.
     pub has_unclean_elections: bool,
+    /// One more partition is compacted, and drops its tombstones at once.
+    pub has_tombstones: bool,
+    /// Clients pause this many times as long between writes, so that partitions are idle too.
+    pub slowdown: u64,
 }
 
 /// One of the values, each as likely as the others.
@@ -97,6 +101,8 @@ impl Scenario {
             fault_kinds: random.next_u64() | random.next_u64(),
             duration: Span::millis(3_000 + random.below(5_000)),
             has_unclean_elections: nodes >= 3 && disk_loss == DiskLoss::None && random.one_in(2),
+            has_tombstones: nodes > 1 && random.one_in(3),
+            slowdown: pick(random, &[1, 2, 4, 8]),
         }
     }
 
@@ -154,6 +160,15 @@ impl Scenario {
         }
         for (from, to) in pairs(self.nodes()) {
             cluster.net.set_link(from, to, self.usual_speed(random));
+        }
+        let turn_delay_max = Span::micros(pick(random, &[2, 500, 2_000, 2_000, 5_000, 5_000]));
+        for node in 0..self.nodes() {
+            let world = cluster.net.world(node);
+            world.merges_pieces = true;
+            // One machine in eight is idle, however busy the others are.
+            if !random.one_in(8) {
+                world.turn_delay_max = turn_delay_max;
+            }
         }
         cluster
     }

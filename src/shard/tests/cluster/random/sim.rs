@@ -8,13 +8,22 @@ use super::super::clients::{Answer, Line, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use crate::base::random::Random;
-use crate::base::{ShardId, Ticks};
+use crate::base::{ShardId, Span, Ticks};
 use crate::cluster::{Metadata, PartitionPlace, ReplicaSet, Uuid};
+use crate::log::LeaderEpoch;
 use crate::runtime::sim::Tally;
 use crate::shard::clients::listeners::ListenState;
 use crate::shard::tests::name;
 use crate::wire::messages::MetadataRequest;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
+
+/// `Scenario::slowdown` while a run only waits for a timeout. Most of its simulated time passes so,
+/// and a full load then would cost most of its processor time.
+const QUIET_SLOWDOWN: u64 = 32;
+/// How long clients stay active after a fault could occur, or the metadata has changed.
+const ACTIVE: Span = Span::millis(100);
+/// The longest that a client pauses between two requests.
+const PAUSE_MAX: Span = Span::millis(400);
 
 pub struct Sim {
     pub cluster: Cluster,
@@ -29,6 +38,8 @@ pub struct Sim {
     pub suspects: BTreeSet<usize>,
     /// The topics whose minimum of in-sync replicas has been one at some time.
     pub had_minimum_of_one: BTreeSet<Uuid>,
+    /// Until then clients write at the rate of the scenario.
+    pub active_until: Ticks,
     pub tally: Tally,
     /// What has happened, in order.
     pub events: Vec<String>,
@@ -48,6 +59,37 @@ impl Sim {
 
     pub fn line(&mut self) -> Line {
         Line::new(Random::with_seed(self.random.next_u64()))
+    }
+
+    /// Lets clients write at the rate of the scenario for a while.
+    pub fn keep_active(&mut self) {
+        self.active_until = self.active_until.max(self.now() + ACTIVE);
+    }
+
+    fn slowdown(&self) -> u64 {
+        if self.now() < self.active_until {
+            self.scenario.slowdown
+        } else {
+            QUIET_SLOWDOWN
+        }
+    }
+
+    /// Draws whether a client acts now, if it does so once in `steps` under full load.
+    pub fn is_due(&mut self, steps: u64) -> bool {
+        self.random.one_in(steps * self.slowdown())
+    }
+
+    /// Returns how long a client pauses now, if it does so for `millis` under full load.
+    pub fn pause(&self, millis: u64) -> Span {
+        Span::millis(millis * self.slowdown()).min(PAUSE_MAX)
+    }
+
+    /// Returns the leader of a topic's first partition, and its epoch.
+    pub fn leader_of(&self, topic: &str) -> Option<(usize, LeaderEpoch)> {
+        let (node, epoch) = self
+            .metadata
+            .leader_of(self.metadata.partition(topic, 0)?)?;
+        Some((usize::from(node.0), epoch))
     }
 
     /// Counts an event, and keeps it for the report of a failed run.
@@ -90,6 +132,7 @@ impl Sim {
         if self.metadata.version() == before {
             return;
         }
+        self.keep_active();
         for topic in self.metadata.topics() {
             let mut sets = topic
                 .partitions()

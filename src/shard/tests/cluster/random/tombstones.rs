@@ -4,22 +4,11 @@
 use super::super::clients::{Answer, Line};
 use super::scenario::TOMBSTONES_TOPIC;
 use super::sim::Sim;
-use crate::base::Span;
-use crate::base::random::Random;
 use crate::shard::tests::{creation, produce_of};
 use crate::wire::batch::{BatchBuilder, NewRecord};
 
 /// A key is deleted after this many later ones were written.
 const KEYS_ALIVE: usize = 20;
-
-/// Kept seeds below this one find their faults only without this topic.
-const FIRST_KEPT_SEED: u64 = 50_000;
-
-/// Drawn apart from the scenario, so that the other seeds run as they do without it.
-pub fn has_tombstones(seed: u64) -> bool {
-    let is_exempt = seed < FIRST_KEPT_SEED && super::KEPT_SEEDS.contains(&seed);
-    !is_exempt && Random::with_seed(seed).fork(22).one_in(3)
-}
 
 pub struct Tombstones {
     line: Line,
@@ -45,9 +34,7 @@ impl Tombstones {
 
     pub fn step(&mut self, sim: &mut Sim) {
         if !self.line.waits() {
-            let place = sim.metadata.partition(TOMBSTONES_TOPIC, 0);
-            let leader = place.and_then(|place| sim.metadata.leader_of(place));
-            self.line.node = leader.map(|(node, _)| usize::from(node.0));
+            self.line.node = sim.leader_of(TOMBSTONES_TOPIC).map(|(node, _)| node);
         }
         let written = self.written;
         let request = || {
@@ -69,7 +56,7 @@ impl Tombstones {
             0 => self.written += 1,
             code => sim.expect_retriable("Produce", code, TOMBSTONES_TOPIC),
         }
-        self.line.rest(&sim.cluster, Span::millis(100));
+        self.line.rest(&sim.cluster, sim.pause(100));
     }
 
     /// Counts the run if a replica has compacted so far that it may have dropped tombstones.

@@ -79,7 +79,7 @@ impl Transactor {
 
     pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
         match self.state {
-            State::Ready if is_writing && sim.random.one_in(10) => self.begin(sim),
+            State::Ready if is_writing && sim.is_due(10) => self.begin(sim),
             State::Ready => {}
             State::Send { aborts_at } => self.send(sim, aborts_at),
             State::CommitOffsets => self.commit_offsets(sim),

@@ -31,11 +31,6 @@ fn place(sim: &Sim) -> Option<PartitionPlace> {
     sim.metadata.partition(UNCLEAN_TOPIC, 0)
 }
 
-fn leader(sim: &Sim) -> Option<(usize, LeaderEpoch)> {
-    let (node, epoch) = sim.metadata.leader_of(place(sim)?)?;
-    Some((usize::from(node.0), epoch))
-}
-
 fn election_of(topic: &str, partition: u32) -> ElectLeadersRequest {
     let partition = TopicPartitions::default()
         .with_topic(name(topic))
@@ -91,7 +86,7 @@ impl UncleanPartition {
     }
 
     pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
-        let leader = leader(sim);
+        let leader = sim.leader_of(UNCLEAN_TOPIC);
         if leader.is_none() || self.operator.waits() {
             self.elect(sim);
         }
@@ -118,7 +113,7 @@ impl UncleanPartition {
             0 => {}
             code => sim.expect_retriable("Produce", code, UNCLEAN_TOPIC),
         }
-        self.writer.rest(&sim.cluster, Span::millis(40));
+        self.writer.rest(&sim.cluster, sim.pause(40));
     }
 
     fn elect(&mut self, sim: &mut Sim) {
@@ -135,7 +130,9 @@ impl UncleanPartition {
 
     /// The cluster is healthy, and its replicas are equal.
     pub fn check(&self, sim: &mut Sim) {
-        let (place, (node, _)) = place(sim).zip(leader(sim)).expect("it has a leader");
+        let (place, (node, _)) = place(sim)
+            .zip(sim.leader_of(UNCLEAN_TOPIC))
+            .expect("it has a leader");
         let stored = sim.cluster.values_on_disk(node, place.stream);
         let is_stored = |it: &&usize| stored.contains(&it.to_string().into_bytes());
         if let Some(lost) = self.promised.iter().find(|it| !is_stored(it)) {
