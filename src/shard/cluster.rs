@@ -481,8 +481,9 @@ impl Shard {
             IsrChange::Resign { set, epoch, to } => {
                 tracing::error!(
                     ?set,
-                    "this disk has lost records, so another replica takes over; they are repaired \
-                     once every node runs this version"
+                    "this disk has lost records, so another replica takes over; they are truncated \
+                     if they were never committed, or else repaired once every node runs this \
+                     version"
                 );
                 let by = to;
                 Command::DistrustLeader { set, epoch, by }

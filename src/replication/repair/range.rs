@@ -5,8 +5,10 @@ use super::message::{Offer, Request};
 use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
 use crate::base::{NodeId, Span};
+use crate::cluster::ReplicaSet;
 use crate::journal::{JournalError, Slice, StreamId};
-use crate::log::{DamagedRange, Offset, Partitions, RepairStatus};
+use crate::log::{DamagedRange, History, Offset, Partitions, RepairStatus};
+use crate::replication::IsrChange;
 
 /// The delay before a gap is tried again: a device may return later what it refuses now.
 const GAP_RETRY_DELAY: Span = Span::seconds(60);
@@ -84,6 +86,11 @@ impl Repairer {
         if !round.is_over() {
             return false;
         }
+        if resign_if_uncommitted(round, &own, &range, context) {
+            postpone(stream, &range, context);
+            return true;
+        }
+        let partitions = &mut *context.partitions;
         let useless_until = offers.map(|(_, offer)| wanted.useless_until(offer)).min();
         match (useless_until, row_only) {
             // The source of a resync lacks these records, so they stay as they are here.
@@ -154,6 +161,34 @@ impl Repairer {
             self.report.add(event);
         }
     }
+}
+
+/// Hands the leadership to a replica that has every committed record, and none of the damaged ones.
+/// Those were never committed, then. As a follower this replica truncates them, whereas as the
+/// leader it would commit a gap, and acknowledge the lost batch when its producer resends it.
+/// Returns true if it has proposed that.
+fn resign_if_uncommitted(
+    round: &Round,
+    own: &History,
+    range: &DamagedRange,
+    context: &mut Context<'_>,
+) -> bool {
+    let Request { stream, from, .. } = round.request;
+    let is_led = |set: &&ReplicaSet| set.leader == Some(context.replicator.own);
+    let Some(set) = context.set_of(stream).filter(is_led) else {
+        return false;
+    };
+    if range.is_intact() || context.partitions.has_shown(stream, from) {
+        return false;
+    }
+    let witness = round.offers.iter().find(|(node, offer)| {
+        let agreed = own.agreed_end(&offer.history);
+        offer.is_complete && set.may_lead(*node) && agreed.is_some_and(|end| end <= from)
+    });
+    let (set, epoch) = (set.id, set.epoch);
+    let change = witness.map(|&(to, _)| IsrChange::Resign { set, epoch, to });
+    context.replicator.proposals.extend(change);
+    change.is_some()
 }
 
 /// Leaves the range as it is until the next attempt.
