@@ -9,7 +9,8 @@
 //!    no eligible replica is left.
 //! 2. That position lags. So eligible replicas that have restarted report where their logs end, and
 //!    the longest log wins. Any of them would be a correct choice with sound disks, so the
-//!    comparison cannot mistake a crash for a rollback.
+//!    comparison cannot mistake a crash for a rollback. It needs the rolled-back log to be a prefix
+//!    of the complete one, so the position is also recorded after each truncation.
 //!
 //! An unclean election, which only an operator starts, uses the same reports.
 

@@ -338,6 +338,14 @@ impl Shard {
         }
     }
 
+    /// Once per turn: reports how far the journal is flushed, if that includes a new truncation.
+    pub(super) fn report_truncation(&mut self) {
+        let (state, owner) = (&mut self.metadata.log_reports, &self.owner);
+        if state.has_flushed_truncation(&owner.partitions, &owner.journal) {
+            self.report_logs();
+        }
+    }
+
     /// The metadata has changed: proposes the reports about this shard's logs that are due.
     pub(super) fn report_logs(&mut self) {
         let (Some(mark), Some(known)) = (self.flush_mark(), &self.metadata.known) else {

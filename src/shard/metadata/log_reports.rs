@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::base::{NodeId, ShardId, Span, Ticks};
 use crate::cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
-use crate::journal::Sequence;
+use crate::journal::{Journal, Sequence};
 use crate::log::{Partitions, SetNumber};
 
 /// A flushed position that has moved is reported with the first metadata change after this time;
@@ -28,9 +28,27 @@ pub struct LogReports {
     /// Reports that the metadata lacks: the version and partition count of their set, and when they
     /// were proposed.
     pending: BTreeMap<SetId, ((u32, u32), Ticks)>,
+    /// How many records had been truncated at the last look.
+    truncated: u64,
+    /// The write group of a truncation that is not flushed yet.
+    truncation: Option<Sequence>,
 }
 
 impl LogReports {
+    /// Returns true, and makes a report due, once a truncation has been flushed. A rollback to
+    /// before it must be recognised by the flushed position: it brings back records that differ
+    /// from the committed ones, and a comparison of the logs cannot tell which are right.
+    pub fn has_flushed_truncation(&mut self, partitions: &Partitions, journal: &Journal) -> bool {
+        if std::mem::replace(&mut self.truncated, partitions.truncated) != partitions.truncated {
+            self.truncation = Some(journal.newest_staged());
+        }
+        let flushed = self.truncation.take_if(|group| *group <= journal.flushed());
+        if flushed.is_some() {
+            self.sent = None;
+        }
+        flushed.is_some()
+    }
+
     /// Examines new metadata. Returns the log reports to propose with the position `flushed`, which
     /// may be none; None if no proposal is due.
     pub fn due(

@@ -148,6 +148,36 @@ fn a_rollback_by_a_moment_loses_the_comparison_of_logs() {
     check(&mut cluster, 0, &["old", "new"]);
 }
 
+/// Node 2 has led, and has written a record that no follower got. Its backup is from the moment
+/// before it truncates that record, when it has reported its flushed position already.
+#[test]
+fn a_rollback_that_brings_back_truncated_records_does_not_displace_committed_ones() {
+    let mut cluster = with_topic(11, 2, &[&[2, 3], &[2, 3]], "2");
+    let partition = u32::from(cluster.place(TOPIC, 0).shard == ShardId::ZERO);
+    write(&mut cluster, partition, "old");
+    cluster.net.cut(2, 3);
+    let request = produce_of(TOPIC, partition as i32, 1, batch_of(b"truncated"));
+    cluster.ask(2, &request, 9);
+    cluster.cut_off(2);
+    cluster.until_given_up(2);
+    [0, 1, 4]
+        .into_iter()
+        .for_each(|node| cluster.net.mend(2, node));
+    cluster.pass(Span::seconds(3));
+    let former = snapshot(&mut cluster, 2, &[1]);
+    cluster.net.heal();
+    cluster.until_whole();
+    write(&mut cluster, partition, "new");
+
+    (0..5).for_each(|node| cluster.cut_power(node));
+    cluster.net.heal();
+    restore(&mut cluster, 2, former);
+    (0..5).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+
+    check(&mut cluster, partition, &["old", "new"]);
+}
+
 /// Node 0 and the rolled-back node 2 are a majority that has never heard of the topic.
 #[test]
 fn the_longest_metadata_log_wins_when_all_nodes_return_together() {
