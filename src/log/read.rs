@@ -326,6 +326,19 @@ impl Partitions {
         transactions.map_or_else(Vec::new, |own| own.aborted_in(plan.from, until))
     }
 
+    /// Counts the aborted transactions whose markers lie between the start of `plan` and `end`, or
+    /// the log end. Returns that end, too. Markers are only appended, so the count for one end
+    /// changes only if transactions are forgotten.
+    pub(crate) fn count_aborted(&self, plan: &ReadPlan, end: Option<Offset>) -> (usize, Offset) {
+        let partition = self.find(plan.stream);
+        let end = end.or(partition.map(|it| it.end)).unwrap_or(plan.until);
+        let transactions = partition.and_then(|it| it.transactions.as_ref());
+        let transactions = transactions.filter(|_| plan.isolation == Isolation::ReadCommitted);
+        let aborted = transactions.map_or(&[][..], |it| &it.aborted);
+        let below = |offset| aborted.partition_point(|one| one.last < offset);
+        (below(end) - below(plan.from), end)
+    }
+
     /// ListOffsets for one partition.
     pub fn plan_offset(
         &self,

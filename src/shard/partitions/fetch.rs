@@ -86,8 +86,12 @@ impl Owner {
 
     pub(super) fn read_finished(&mut self, done: ReadDone, out: &mut Outbox) {
         match self.reads.ended(done.token) {
-            Some(ReadFor::Fetch { gather, index }) => {
-                self.fetch_read_finished(gather, index, done, out);
+            Some(ReadFor::Fetch {
+                gather,
+                index,
+                aborted,
+            }) => {
+                self.fetch_read_finished(gather, index, aborted, done, out);
             }
             Some(ReadFor::Offset(query)) => {
                 self.search_finished(*query, done, out);
@@ -134,8 +138,13 @@ impl Owner {
                 Begun::Ended(result.map(|batches| self.with_batches(fetched, batches)))
             }
             None => {
-                let gather = id;
-                self.reads.started(token, ReadFor::Fetch { gather, index });
+                let aborted = self.partitions.count_aborted(&plan, None);
+                let read = ReadFor::Fetch {
+                    gather: id,
+                    index,
+                    aborted,
+                };
+                self.reads.started(token, read);
                 Begun::Reading(fetched)
             }
         }
@@ -197,13 +206,18 @@ impl Owner {
         &mut self,
         id: GatherId,
         index: usize,
+        aborted: (usize, Offset),
         done: ReadDone,
         out: &mut Outbox,
     ) {
         let Some(gather) = self.reads.fetches.get(&id) else {
             return;
         };
+        let has_forgotten = |plan| self.partitions.count_aborted(plan, Some(aborted.1)) != aborted;
         let read = match (done.result, &gather.parts[index].1) {
+            // Retention, compaction or a deletion has removed aborted transactions during the read.
+            // Their records would pass for committed ones, so the client is to fetch again.
+            (Ok(_), Ok(fetched)) if has_forgotten(&fetched.plan) => Err(LogError::NotLeader),
             (Ok(batches), Ok(fetched)) => Ok(self.with_batches(fetched.clone(), batches)),
             (Err(error), Ok(fetched)) => {
                 Err(self.partitions.read_error(fetched.plan.stream, error))

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::base::ShardId;
 use crate::journal::ReadToken;
-use crate::log::{LogError, OffsetSearch};
+use crate::log::{LogError, Offset, OffsetSearch};
 use crate::shard::message::{FetchedPart, Place};
 use crate::shard::timers::Token;
 
@@ -30,7 +30,12 @@ pub struct Gather<P> {
 #[derive(Debug)]
 pub enum ReadFor {
     /// A fetch, and the index of the part.
-    Fetch { gather: GatherId, index: usize },
+    Fetch {
+        gather: GatherId,
+        index: usize,
+        /// `Partitions::count_aborted` when the read began.
+        aborted: (usize, Offset),
+    },
     /// A search for the offset of a timestamp.
     Offset(Box<OffsetQuery>),
 }

@@ -21,7 +21,7 @@ use crate::wire::messages::offset_for_leader_epoch_request::{
 };
 use crate::wire::messages::update_features_request::FeatureUpdateKey;
 
-fn deletion_of(topic: &str, parts: &[(i32, i64)]) -> DeleteRecordsRequest {
+pub fn deletion_of(topic: &str, parts: &[(i32, i64)]) -> DeleteRecordsRequest {
     let part = |(index, offset): &(i32, i64)| {
         DeleteRecordsPartition::default()
             .with_partition_index(*index)

@@ -196,6 +196,36 @@ fn consumers_are_told_of_aborted_records_and_so_they_are_after_a_restart() {
 }
 
 #[test]
+fn aborted_records_that_are_deleted_while_the_disk_reads_them_do_not_pass_for_committed() {
+    let mut broker = start(1);
+    let mut producer = Producer::begin(&mut broker);
+    producer.transact(&mut broker, b"no", false);
+    broker.pass(Span::millis(50));
+    // A restart empties the cache.
+    broker.world.crash(false);
+    broker.boot(1);
+    let (consumer, operator) = (broker.connect(), broker.connect());
+    let slow = DiskFaults {
+        latency_max: Span::seconds(1),
+        ..DiskFaults::NONE
+    };
+    broker.world.disk(ShardId::ZERO).set_faults(slow);
+
+    let fetch = fetch_of(&[("t", 0, 0)], 0, 0).with_isolation_level(1);
+    broker.send(consumer, &fetch, 11);
+    broker.pass(Span::millis(1));
+    broker.send(operator, &super::answers::deletion_of("t", &[(0, 2)]), 2);
+    let (_, response) = broker.reply::<FetchRequest>(consumer, 11);
+
+    let part = &response.responses[0].partitions[0];
+    assert_eq!(committed_values(part), (Vec::new(), None));
+    assert_eq!(
+        ErrorCode::from_i16(part.error_code),
+        Some(ErrorCode::NotLeaderOrFollower)
+    );
+}
+
+#[test]
 fn a_transaction_that_was_decided_ends_everywhere_though_the_broker_was_killed() {
     for micros in (0..3_000).step_by(150) {
         let mut broker = start(2);
