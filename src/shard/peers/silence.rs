@@ -1,7 +1,6 @@
 //! Which nodes are silent or in doubt. Metadata responses depend on this.
 
 use super::Peers;
-use super::contact::Contact;
 use crate::base::{NodeId, Ticks};
 
 impl Peers {
@@ -22,16 +21,7 @@ impl Peers {
 
     /// They may not lead any more what they lead by the metadata.
     pub fn doubted(&self, now: Ticks) -> Vec<NodeId> {
-        self.those(|contact| contact.is_in_doubt(now))
-    }
-
-    /// Nothing comes from them.
-    pub fn silent(&self, now: Ticks) -> Vec<NodeId> {
-        self.those(|contact| contact.is_silent(now))
-    }
-
-    fn those(&self, is_so: impl Fn(&Contact) -> bool) -> Vec<NodeId> {
-        let such = self.contacts().filter(|(_, contact)| is_so(contact));
+        let such = self.contacts().filter(|(_, it)| it.is_in_doubt(now));
         such.map(|(node, _)| node).collect()
     }
 }

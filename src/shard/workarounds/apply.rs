@@ -108,14 +108,6 @@ impl Shard {
         }
     }
 
-    /// `Workaround::OmitSilentBrokers`.
-    pub(in crate::shard) fn omit_silent(&self, brokers: &mut Vec<(i32, Endpoint)>) {
-        let now = self.turn.now.ticks;
-        for silent in self.nodes.iter().flat_map(|it| it.peers.silent(now)) {
-            brokers.retain(|(id, _)| *id != silent.broker_id());
-        }
-    }
-
     /// `Workaround::OmitItselfIfLeftOut`. The last broker is never removed.
     pub(in crate::shard) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
         if self.metadata.quorum.is_left_out() && brokers.len() > 1 {

@@ -20,8 +20,6 @@ pub enum Workaround {
     /// A Metadata response waits until the leaders are confirmed, and the client learns that a
     /// leader is gone before it learns the next one; see `apply`.
     DelayLeaders,
-    /// Metadata omits silent brokers before they are fenced. franz-go would ask one, and wait.
-    OmitSilentBrokers,
     /// A node that the others go on without omits itself from Metadata, as it cannot learn that it
     /// is fenced. Java would ask it again and again, because it is connected.
     OmitItselfIfLeftOut,
@@ -38,9 +36,7 @@ impl Workaround {
         match self {
             Self::Disconnect | Self::DelayLeaders => may_be_rdkafka,
             Self::OmitItselfIfLeftOut => !may_be_rdkafka,
-            Self::OmitSilentBrokers | Self::ResetOnClose => {
-                matches!(library, Library::Franz { .. })
-            }
+            Self::ResetOnClose => matches!(library, Library::Franz { .. }),
         }
     }
 }

@@ -61,8 +61,6 @@ pub struct Details {
     /// `Workaround::Disconnect` applies, and the request allows topics to be created. By default
     /// only the requests of librdkafka's producers do.
     is_rdkafka_producer: bool,
-    /// `Workaround::OmitSilentBrokers` applies.
-    omits_silent: bool,
     /// `Workaround::OmitItselfIfLeftOut` applies.
     omits_itself: bool,
     /// `authorized_operations` of the cluster (in versions 8 to 10 only), and of the topics.
@@ -86,7 +84,6 @@ impl Shard {
             delays_leaders: connections.needs(id, Workaround::DelayLeaders),
             is_rdkafka_producer: request.allow_auto_topic_creation
                 && connections.needs(id, Workaround::Disconnect),
-            omits_silent: connections.needs(id, Workaround::OmitSilentBrokers),
             omits_itself: connections.needs(id, Workaround::OmitItselfIfLeftOut),
             sees_shards: self.clients.decide_view(
                 context,
@@ -182,9 +179,6 @@ impl Shard {
         let mut brokers = self.brokers(context.connection, details.sees_shards);
         if details.delays_leaders {
             brokers.extend(self.brokers_that(context.connection, Metadata::is_leaving));
-        }
-        if details.omits_silent {
-            self.omit_silent(&mut brokers);
         }
         if details.omits_itself {
             self.omit_itself_if_left_out(&mut brokers);

@@ -265,19 +265,18 @@ fn a_fetch_from_a_follower_names_the_leader_and_its_address() {
     assert_eq!(endpoint.port, 9092);
 }
 
-/// franz-go asks any broker, and would wait for this one.
 #[test]
-fn a_silent_node_leads_nothing_and_only_franz_go_loses_it_before_it_is_fenced() {
+fn a_silent_node_leads_nothing_and_is_listed_until_it_is_fenced() {
     let (mut cluster, leader, (node, _)) = begin(6);
 
     cluster.cut_off(leader);
     cluster.pass(Span::millis(1_000));
 
-    for (software, is_listed) in [("kgo", false), ("apache-kafka-java", true)] {
+    for software in ["kgo", "apache-kafka-java", "sarama"] {
         let client = (node, cluster.net.world(node).connect().expect("it is up"));
         introduce_as(&mut cluster, client, software);
         let reply = ask(&mut cluster, client);
-        assert_eq!(told(&reply, leader), (-1, is_listed), "{software}");
+        assert_eq!(told(&reply, leader), (-1, true), "{software}");
     }
 }
 
