@@ -54,11 +54,15 @@ class Cluster:
         with open(f"{self.data(node)}.log", encoding="utf-8") as log:
             return log.read().splitlines()
 
+    def node_options(self, node):
+        """The options that give a node its id, its data directory and its addresses."""
+        return ["--node-id", str(node), "--data-dir", self.data(node),
+                "--listen", self.addresses[node], "--peers", self.peers]
+
     def start(self, node):
         # With more cores than there are, no node pins its threads to those that others use.
         command = [self.thalweg, "serve", "--dev", "--cores", "8", *self.options,
-                   "--node-id", str(node), "--data-dir", self.data(node),
-                   "--listen", self.addresses[node], "--peers", self.peers]
+                   *self.node_options(node)]
         with open(f"{self.data(node)}.log", "ab") as log:
             self.processes[node] = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

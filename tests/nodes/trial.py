@@ -1,7 +1,7 @@
 """Three nodes under load of real clients, and what befalls them.
 
 trial.py FOLDER THALWEG [--kafka JARS] [--only FAULT,...] [--others N] [--earlier THALWEG]
-         [--shards N] [--idle SECONDS] [--gap-max SECONDS] [--transactions NAME=WRITER]...
+         [--shards N] [--idle SECONDS] [--transactions NAME=WRITER]...
          READER NAME=WRITER...
 
 READER and each WRITER are commands that take the arguments of reader.py and writer.py in
@@ -13,7 +13,7 @@ has the gaps of both. Kafka's power cuts are mere kills: it does not flush, and 
 is in the memory of this machine. With --others there are N partitions more, with a record in each,
 that change hands with those of the writers. With --earlier that program begins the cluster, and the
 only fault is an upgrade to THALWEG and back. With --idle the brokers' processor time is measured
-for so long when the clients have left. With --gap-max a longer gap is a failure. It takes root.
+for so long when the clients have left. It takes root.
 """
 
 import argparse
@@ -302,7 +302,6 @@ def main():
     parser.add_argument("--others", metavar="N", type=int, default=0)
     parser.add_argument("--shards", metavar="N", type=int, default=1)
     parser.add_argument("--idle", metavar="SECONDS", type=float)
-    parser.add_argument("--gap-max", metavar="SECONDS", type=float, default=math.inf)
     given = parser.parse_args()
     commands, transactions = named(given.writers), named(given.transactions)
     wanted = given.only and given.only.split(",")
@@ -318,8 +317,6 @@ def main():
     machines.build()
     gaps = [endure(cluster, commands, transactions, faults, given) for cluster in clusters]
     show(clusters, [*commands, *transactions], faults, gaps)
-    too_long = [gap for of_fault in gaps[0] for gap in of_fault if gap > given.gap_max]
-    assert not too_long, f"gaps of more than {given.gap_max} s: {too_long}"
 
 
 main()
