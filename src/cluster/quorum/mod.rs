@@ -12,6 +12,7 @@ mod codec;
 mod kept;
 mod longest;
 mod past;
+mod retention;
 mod voters;
 
 use std::collections::VecDeque;
@@ -26,6 +27,7 @@ pub use self::kept::Standing;
 pub(super) use self::kept::split_record;
 use self::longest::LongestLog;
 use self::past::Past;
+use self::retention::Retention;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
 use crate::base::scale::scaled;
@@ -39,8 +41,6 @@ const ELECTION_TICKS: usize = 12;
 /// has the usual time: they take a flush each.
 const HASTY_ATTEMPTS: u8 = 4;
 const HASTY_TICK: usize = 4;
-/// Entries that stay in memory for followers that lag.
-const ENTRIES_KEPT: u64 = 10_000;
 /// Entries of one message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
@@ -110,6 +110,7 @@ pub struct Quorum {
     unheeded: Option<Message>,
     past: Past,
     longest: LongestLog,
+    retention: Retention,
 }
 
 impl Quorum {
@@ -182,11 +183,13 @@ impl Quorum {
             unheeded: None,
             past,
             longest: LongestLog::default(),
+            retention: Retention::default(),
         }
     }
 
     /// Time passes; see `ELECTION_TICKS`.
     pub fn tick(&mut self) {
+        self.retention.tick();
         if self.awaits_longer_log() || !self.leads() && !self.may_stand() {
             return;
         }
@@ -468,7 +471,7 @@ impl Quorum {
         self.unkept.push_back((step.number, encoded(&later)));
         // Two nodes that join cannot catch up by a snapshot, and nothing is decided without them.
         if self.voters().joining.is_none() {
-            let spare = self.applied.saturating_sub(scaled(ENTRIES_KEPT, 4));
+            let spare = self.retention.discardable(self.applied);
             self.node.mut_store().forget(spare);
         }
         Some(step)
@@ -561,6 +564,7 @@ impl Quorum {
             return;
         }
         let (index, term) = (self.applied, self.applied_term());
+        self.retention.on_snapshot(index);
         let store = self.node.mut_store();
         let mut snapshot = Snapshot::default();
         let about = snapshot.mut_metadata();

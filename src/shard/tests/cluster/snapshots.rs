@@ -27,8 +27,8 @@ fn alter(cluster: &mut Cluster, node: usize, request: &IncrementalAlterConfigsRe
 }
 
 /// Reconnects a node that is cut off, once it has missed more changes than the quorum's leader
-/// keeps.
-fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize) {
+/// keeps. Returns how many snapshots it gets.
+fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize) -> usize {
     for value in 6_000..6_020 {
         let value = value.to_string();
         let edits = [(HEARTBEAT, SET, Some(&*value))];
@@ -44,6 +44,7 @@ fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize
 
     let is_snapshot = |line: &String| line.contains("replaced by a snapshot");
     assert!(lines.iter().any(is_snapshot), "{lines:?}");
+    lines.into_iter().filter(is_snapshot).count()
 }
 
 /// Joins a new group with a subscription to one topic.
@@ -66,6 +67,31 @@ fn grow_and_delete(cluster: &mut Cluster, node: usize) {
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name("deleted")]);
     let deleted = cluster.ask(node, &request.with_timeout_ms(10_000), 5);
     assert_eq!(deleted.responses[0].error_code, 0);
+}
+
+/// Each proposal undoes the one before it, so they are all accepted whenever they are sent.
+#[test]
+fn a_node_with_more_open_proposals_than_the_leader_keeps_entries_gets_past_its_snapshot() {
+    scale_down(Some(true));
+    let mut cluster = Cluster::formed(4_622);
+    let leader = cluster.quorum_leader();
+    let lagging = (leader + 1) % NODES;
+    cluster.cut_off(lagging);
+    for value in 7_000..7_030 {
+        let value = value.to_string();
+        let request = edit_of(GROUP, "g", &[(HEARTBEAT, SET, Some(&value))]);
+        cluster.ask_later(lagging, &request, 1);
+    }
+    cluster.pass(Span::seconds(2));
+    let slow = DiskFaults {
+        latency_max: Span::millis(30),
+        ..DiskFaults::NONE
+    };
+    cluster.set_faults(lagging, 0, slow);
+
+    let snapshots = reconnect_behind_the_log(&mut cluster, lagging, leader);
+
+    assert_eq!(snapshots, 1);
 }
 
 #[test]

@@ -1,0 +1,37 @@
+//! Which applied entries stay in memory for followers that lag.
+
+use crate::base::scale::scaled;
+
+/// A follower that lags by more entries than this gets a snapshot.
+const ENTRIES_KEPT: u64 = 10_000;
+/// How long the entries after a snapshot are kept beyond that: about a second.
+const SNAPSHOT_TICKS: u32 = 20;
+
+/// A follower that installs a snapshot cannot tell which of its proposals were decided, and sends
+/// them all again. If the entries that this adds pushed it out of the log, it would get another
+/// snapshot, without end. So the entries after a snapshot are kept while the follower catches up.
+#[derive(Debug, Default)]
+pub struct Retention {
+    snapshot_index: u64,
+    ticks_left: u32,
+}
+
+impl Retention {
+    pub fn on_snapshot(&mut self, index: u64) {
+        (self.snapshot_index, self.ticks_left) = (index, SNAPSHOT_TICKS);
+    }
+
+    pub fn tick(&mut self) {
+        self.ticks_left = self.ticks_left.saturating_sub(1);
+    }
+
+    /// Returns the last entry that may be discarded.
+    pub fn discardable(&self, applied: u64) -> u64 {
+        let old = applied.saturating_sub(scaled(ENTRIES_KEPT, 4));
+        if self.ticks_left > 0 {
+            old.min(self.snapshot_index)
+        } else {
+            old
+        }
+    }
+}
