@@ -122,7 +122,11 @@ impl Admin {
         let retention = (1_000_000_000 + sim.random.below(1_000)).to_string();
         let set_retention = ("log.retention.ms", SET, Some(retention.as_str()));
         let has_room = live.len() < PARTITIONS_MAX;
-        Some(match sim.random.below(13) {
+        let operation = match sim.scenario.focus {
+            Some(focus) => pick(&mut sim.random, focus.operations()),
+            None => sim.random.below(13),
+        };
+        Some(match operation {
             0..=2 => (
                 "admin: topic minimum changed",
                 edit(TOPIC, &topic, set_minimum),

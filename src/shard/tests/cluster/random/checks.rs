@@ -12,7 +12,7 @@ use super::sim::Sim;
 use crate::base::Span;
 use crate::cluster::MINIMUM;
 use crate::shard::tests::configs::{TOPIC, describe_of};
-use crate::shard::tests::{name, text};
+use crate::shard::tests::{creation, name, text};
 use crate::wire::messages::*;
 
 /// After this time without new faults, every node that is down has been fenced.
@@ -42,6 +42,23 @@ impl Run {
             self.producers.len(),
             "a producer id was given twice"
         );
+        self.read_everything()?;
+        if self.sim.scenario.disk_loss == DiskLoss::RecordBits {
+            // The first read may have caused a repair, which must change nothing.
+            self.pass(Span::millis(500));
+            self.read_everything()?;
+        }
+        // Consumers do not notice one whose records were deleted before their leader got them.
+        self.until("a transaction stays open on a replica", |run| {
+            run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
+        })?;
+        self.check_replicas();
+        self.unclean.iter().for_each(|it| it.check(&mut self.sim));
+        (self.tombstones.iter()).for_each(|it| it.count_compacted(&mut self.sim));
+        Some(())
+    }
+
+    fn read_everything(&mut self) -> Option<()> {
         let sim = &mut self.sim;
         let live = sim.ledger.live().into_iter();
         self.consumers = live.map(|id| Consumer::new(sim, id, true)).collect();
@@ -55,15 +72,7 @@ impl Run {
             read.extend(consumer.read.iter().map(|(_, record)| *record));
         }
         check_nothing_is_lost(&mut self.sim, &read);
-        self.until("the cluster does not heal", |run| run.sim.is_healthy())?;
-        // Consumers do not notice one whose records were deleted before their leader got them.
-        self.until("a transaction stays open on a replica", |run| {
-            run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
-        })?;
-        self.check_replicas();
-        self.unclean.iter().for_each(|it| it.check(&mut self.sim));
-        (self.tombstones.iter()).for_each(|it| it.count_compacted(&mut self.sim));
-        Some(())
+        self.until("the cluster does not heal", |run| run.sim.is_healthy())
     }
 
     fn check_replicas(&mut self) {
@@ -213,6 +222,26 @@ impl Run {
                 sim.violate("the described minimum is not in force", detail);
             }
         }
+    }
+
+    /// A large topic is spread evenly, whichever nodes have been away. No client gets to use it.
+    pub fn check_placement(&mut self) -> Option<()> {
+        let sim = &mut self.sim;
+        let nodes = Some(sim.cluster.nodes).filter(|nodes| *nodes > 3)?;
+        let request = creation("large", 96 * nodes as i32, &[]).with_timeout_ms(30_000);
+        assert_eq!(sim.cluster.ask(0, &request, 7).topics[0].error_code, 0);
+        let known = sim.cluster.metadata(0)?;
+        let mut counts = vec![0; nodes];
+        for place in known.topic("large")?.partitions() {
+            for node in &known.set(place.set?)?.nodes {
+                counts[usize::from(node.0)] += 1;
+            }
+        }
+        sim.tally.hit("check: placement");
+        if 4 * counts.iter().max()? > 5 * counts.iter().min()? {
+            sim.violate("replicas are placed unevenly", format!("{counts:?}"));
+        }
+        Some(())
     }
 
     /// A new consumer group gets all partitions of all topics, whichever node coordinates it.

@@ -9,8 +9,8 @@
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
 //! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
-//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults` and `outage` break things.
-//! `run` puts them together, and `checks` ends each run.
+//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults`, `focus` and `outage` break
+//! things. `run` puts them together, and `checks` and `tolerated` end each run.
 
 mod admin;
 mod checks;
@@ -18,6 +18,7 @@ mod consumer;
 mod deleted_offsets;
 mod faults;
 mod flushed;
+mod focus;
 mod groups;
 mod ledger;
 mod outage;
@@ -26,6 +27,7 @@ mod run;
 mod scenario;
 mod sender;
 mod sim;
+mod tolerated;
 mod tombstones;
 mod transactional_offsets;
 mod transactions;
@@ -39,10 +41,11 @@ use run::run;
 /// Seeds that have found a fault. They run with any number of seeds from 0 on.
 const KEPT_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
-    30, 31, 32, 33, 1149, 1151, 1204, 2143, 2238, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179,
-    21008, 22032, 22081, 22087, 22204, 25078, 25120, 25229, 25330, 30115, 30182, 31362, 32058,
-    33930, 35403, 35728, 36691, 37183, 38281, 38381, 38453, 38563, 39415, 39750, 39802, 50298,
-    52381,
+    30, 31, 32, 33, 41, 119, 344, 508, 545, 1003, 1012, 1149, 1151, 1204, 1262, 1398, 2143, 2238,
+    2549, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179, 21008, 22032, 22081, 22087, 22204,
+    25078, 25120, 25229, 25330, 30115, 30182, 31362, 32058, 33930, 35403, 35728, 36691, 37183,
+    38281, 38381, 38453, 38563, 39415, 39750, 39802, 50298, 52381, 100050, 100721, 1000004,
+    1000041, 1000079,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;
@@ -61,8 +64,12 @@ const EVENTS: &[&str] = &[
     "admin: topic minimum changed",
     "admin: unclean election",
     "check: acknowledged record is flushed",
+    "check: last commit damaged",
+    "check: links reset",
+    "check: links saturated",
     "check: offset of a deleted topic",
     "check: offset of a transaction",
+    "check: placement",
     "check: status against writes",
     "cluster: 1 node",
     "cluster: 7 nodes",
@@ -102,6 +109,7 @@ const EVENTS: &[&str] = &[
     "transaction: aborted with a batch in flight",
     "transaction: committed, protocol 1",
     "transaction: committed, protocol 2",
+    "transaction: producer replaced",
 ];
 
 #[test]

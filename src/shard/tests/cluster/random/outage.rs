@@ -2,6 +2,7 @@
 //! so that one good copy of every record and of the metadata is sure to remain.
 
 use super::faults::restart;
+use super::focus::Focus;
 use super::run::Run;
 use super::scenario::{DiskLoss, pick};
 use crate::base::{NodeId, ShardId, Span};
@@ -66,7 +67,11 @@ impl Run {
         first.retain(|node| !lost.contains(node));
         first.truncate(lost.len());
         nodes.retain(|node| !first.contains(node));
-        for node in first.into_iter().chain(self.shuffled(nodes)) {
+        let mut nodes = self.shuffled(nodes);
+        if self.sim.scenario.focus == Some(Focus::LateReturns) {
+            nodes.sort_by_key(|node| lost.contains(node));
+        }
+        for node in first.into_iter().chain(nodes) {
             restart(&mut self.sim, node);
             let gap = pick(&mut self.sim.random, &[0, 0, 100, 1_000, 2_500]);
             self.pass(Span::millis(gap));

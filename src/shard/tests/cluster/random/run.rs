@@ -10,11 +10,13 @@ use super::admin::{Admin, FIRST_TOPIC, draw_topic};
 use super::consumer::Consumer;
 use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
+use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Scenario};
 use super::sim::{Sim, is_logged};
+use super::tolerated::DAMAGE_BEGINS;
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
 use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
@@ -84,7 +86,7 @@ pub fn run(seed: u64) -> Outcome {
     }
     scale_down(None);
     let mut sim = run.sim;
-    for line in &log {
+    for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
         if line.contains(" ERROR ") && sim.scenario.has_sound_disks() {
             sim.violate("a node with sound disks logged an error", line.clone());
         } else if line.contains("the metadata was replaced by a snapshot") {
@@ -101,7 +103,10 @@ pub fn run(seed: u64) -> Outcome {
 impl Run {
     fn new(seed: u64) -> Self {
         let mut random = Random::with_seed(seed).fork(21);
-        let scenario = Scenario::draw(&mut random);
+        let mut scenario = Scenario::draw(&mut random);
+        if let Some(focus) = Focus::of(seed) {
+            focus.narrow(&mut scenario);
+        }
         scale_down(Some(scenario.has_small_limits));
         let nodes = scenario.nodes();
         let mut sim = Sim {
@@ -141,6 +146,12 @@ impl Run {
         self.count_scenario();
         self.form()?;
         self.is_administered = true;
+        if let Some(focus) = self.sim.scenario.focus {
+            self.inject_focused_faults(focus)?;
+            self.is_administered = false;
+            self.heal()?;
+            return self.check_all();
+        }
         let duration = self.sim.scenario.duration;
         self.inject_faults(Span(duration.0 / 2));
         if self.sim.scenario.has_huge_batch {
@@ -162,7 +173,11 @@ impl Run {
             self.check_status();
         }
         self.heal()?;
-        self.check_all()
+        self.check_all()?;
+        if self.sim.random.one_in(8) {
+            return self.check_placement();
+        }
+        self.check_tolerated_fault()
     }
 
     fn count_scenario(&mut self) {

@@ -1,6 +1,7 @@
 //! What a seed draws before its run begins.
 
 use super::super::Cluster;
+use super::focus::Focus;
 use crate::base::random::Random;
 use crate::base::{ByteCount, Span};
 use crate::runtime::sim::LinkSpeed;
@@ -57,6 +58,7 @@ pub struct Scenario {
     pub has_tombstones: bool,
     /// Clients pause this many times as long between writes, so that partitions are idle too.
     pub slowdown: u64,
+    pub focus: Option<Focus>,
 }
 
 /// One of the values, each as likely as the others.
@@ -103,6 +105,7 @@ impl Scenario {
             has_unclean_elections: nodes >= 3 && disk_loss == DiskLoss::None && random.one_in(2),
             has_tombstones: nodes > 1 && random.one_in(3),
             slowdown: pick(random, &[1, 2, 4, 8]),
+            focus: None,
         }
     }
 

@@ -151,6 +151,12 @@ impl Transactor {
     }
 
     fn begin(&mut self, sim: &mut Sim) {
+        if sim.random.one_in(8) {
+            // The producer's next marker would hide a transaction that has stayed open by mistake.
+            sim.tally.hit("transaction: producer replaced");
+            self.transactional_id.push('+');
+            return self.state = State::Init;
+        }
         let mut all = sim.ledger.live();
         all.retain(|id| super::admin::is_permanent(&sim.ledger.partitions[id].topic));
         // The newest partition is the one that a coordinator may not know yet.
