@@ -76,6 +76,7 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
         (StreamId::METADATA, "(metadata)".to_owned()),
         (StreamId::QUORUM, "(quorum)".to_owned()),
         (StreamId::COMMITTED, "(committed)".to_owned()),
+        (StreamId::STARTS, "(starts)".to_owned()),
     ]);
     for topic in metadata.topics() {
         for place in topic.partitions() {

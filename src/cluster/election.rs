@@ -209,6 +209,12 @@ impl Metadata {
         })
     }
 
+    /// Returns true if the process of `mark` has reported about its shard before.
+    pub(crate) fn has_report_of(&self, mark: &FlushMark) -> bool {
+        let earlier = self.members.flushed.get(&(mark.node, mark.shard));
+        earlier.is_some_and(|earlier| earlier.process == mark.process)
+    }
+
     /// Stores a shard's reports, and elects where they were the last ones missing. The first report
     /// of a process shows whether its journal was rolled back.
     pub(super) fn report_logs(

@@ -20,6 +20,8 @@ impl StreamId {
     pub const QUORUM: Self = Self(2);
     /// Up to where replicated partitions were committed at the last stops, on each shard.
     pub const COMMITTED: Self = Self(3);
+    /// Has no entries. Its first index says where a cluster node found this journal at a start.
+    pub const STARTS: Self = Self(4);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 

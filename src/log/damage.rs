@@ -415,11 +415,19 @@ impl Partitions {
     /// True if a follower that needs the record at `from` has to wait for a repair. It gets a gap
     /// marker instead once no reachable replica has the record, and repairs that by itself later.
     /// A marker without the batch's row would spoil its state, so that needs a confirmed gap.
-    pub fn catch_up_waits_at(&self, stream: StreamId, from: Offset) -> bool {
+    /// Above the high watermark the follower is asked first, as its log may show that the record
+    /// was never committed.
+    pub fn catch_up_waits_at(&self, stream: StreamId, from: Offset, follower: NodeId) -> bool {
         self.damage.range_at(stream, from).is_some_and(|range| {
             let may_pass = match range.status {
                 RepairStatus::Found => false,
-                RepairStatus::Waiting => range.row.is_some(),
+                RepairStatus::Waiting => {
+                    let was_asked = self
+                        .damage
+                        .lacking
+                        .contains(&((stream, range.first), follower));
+                    range.row.is_some() && (was_asked || self.has_shown(stream, from))
+                }
                 RepairStatus::Gap => true,
             };
             !(may_pass && self.damage.may_send_gaps)

@@ -42,20 +42,30 @@ impl History {
     /// None: nothing of the follower's log is known to be right. That includes its records below
     /// the leader's log start, from which it has derived producer and transaction state.
     pub fn agreed_end(&self, follower: &Self) -> Option<Offset> {
-        let start = self.start.max(follower.start);
-        let theirs = follower.epoch_ends();
-        let common = self
-            .epoch_ends()
-            .into_iter()
-            .rev()
-            .find_map(|(epoch, end)| {
-                let (_, their_end) = theirs.iter().find(|(other, _)| *other == epoch)?;
-                Some(end.min(*their_end)).filter(|agreed| *agreed >= start)
-            });
         // Everything below a log start was committed, so the follower's state up to its own start
         // is right.
         let has_start = (self.start..=self.end).contains(&follower.start);
-        common.or(has_start.then_some(follower.start))
+        self.common_end(follower)
+            .or(has_start.then_some(follower.start))
+    }
+
+    /// As `agreed_end`, for a follower that may have missed an unclean election. What it has
+    /// deleted may then be other records than the leader has at those offsets.
+    pub(crate) fn proven_end(&self, follower: &Self) -> Option<Offset> {
+        let has_start = follower.start == self.start;
+        self.common_end(follower)
+            .or(has_start.then_some(follower.start))
+    }
+
+    /// Where the last epoch that both logs have ends in either, unless that is below a log start.
+    fn common_end(&self, follower: &Self) -> Option<Offset> {
+        let start = self.start.max(follower.start);
+        let theirs = follower.epoch_ends();
+        let mut own = self.epoch_ends().into_iter().rev();
+        own.find_map(|(epoch, end)| {
+            let (_, their_end) = theirs.iter().find(|(other, _)| *other == epoch)?;
+            Some(end.min(*their_end)).filter(|agreed| *agreed >= start)
+        })
     }
 
     /// Each epoch with the offset behind its last record.

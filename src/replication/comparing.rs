@@ -130,8 +130,13 @@ impl Replicator {
             return;
         }
         let forgotten = |stream| seat.partitions.forgotten(seat.journal, stream);
-        let differences = compare(&own, &held, forgotten);
+        let differences = compare(&own, &held, self.may_lead(set, from), forgotten);
         self.on_compared(from, (set, epoch), differences, seat);
+    }
+
+    /// True if the set is led here, and this follower is in its ISR or eligible.
+    fn may_lead(&self, set: SetId, follower: NodeId) -> bool {
+        matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(follower))
     }
 
     /// Tells the follower what to truncate, and begins to send what it lacks.
@@ -146,8 +151,7 @@ impl Replicator {
         }: Differences,
         seat: &mut ShardStorage<'_>,
     ) {
-        let may_lead =
-            matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.may_lead(from));
+        let may_lead = self.may_lead(set, from);
         let Some(link) = self.links.get_mut(&from) else {
             return;
         };
@@ -297,10 +301,11 @@ fn may_discard(streams: &[StreamId], follower: NodeId, seat: &mut ShardStorage<'
     !streams.iter().any(is_needed) && seat.journal.scrub_now(streams)
 }
 
-/// `forgotten`: as `Partitions::forgotten`.
+/// `may_lead`: the follower is in the ISR or eligible. `forgotten`: as `Partitions::forgotten`.
 fn compare(
     own: &[History],
     held: &BTreeMap<StreamId, History>,
+    may_lead: bool,
     forgotten: impl Fn(StreamId) -> Offset,
 ) -> Differences {
     let mut found = Differences::default();
@@ -321,7 +326,11 @@ fn compare(
             continue;
         };
         // Without a common offset the follower truncates the whole log, and fetches it again.
-        let agreed = own.agreed_end(theirs);
+        let agreed = if may_lead {
+            own.agreed_end(theirs)
+        } else {
+            own.proven_end(theirs)
+        };
         let is_old = |agreed: &Offset| theirs.start < *agreed && *agreed < forgotten(stream);
         discarded.extend(agreed.filter(is_old).map(|_| stream));
         let agreed = agreed.filter(|agreed| !is_old(agreed));

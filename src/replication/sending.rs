@@ -100,7 +100,7 @@ impl Replicator {
                 Some(Role::Leads(led)) if !by_number => led.need_of(node),
                 _ => Need::Other,
             };
-            let waits = |(stream, from)| seat.partitions.catch_up_waits_at(stream, from);
+            let waits = |(stream, from)| seat.partitions.catch_up_waits_at(stream, from, node);
             let ready = sending
                 .lacking()
                 .filter(|(_, next)| !next.is_some_and(waits));

@@ -330,7 +330,7 @@ impl Shard {
         self.settle_metadata();
         if self.nodes.is_some() {
             self.repair();
-            self.report_truncation();
+            self.report_flushed();
             self.tend_if_alarmed();
             self.listen_if_registered();
             self.send_refusals();

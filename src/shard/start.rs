@@ -10,6 +10,7 @@ use crate::log::{LeaderEpoch, LogError, SetNumber};
 use crate::shard::api::calls::Call;
 use crate::shard::clients::listeners::ListenState;
 use crate::shard::metadata::controller::Controller;
+use crate::shard::metadata::start_position::StartPosition;
 use crate::shard::partitions::damage::{
     report_lost_changes, report_lost_metadata, report_lost_partitions, report_stray_records,
 };
@@ -35,7 +36,7 @@ impl Shard {
     pub(super) fn started(&mut self) {
         if let Some(config) = self.config.cluster.clone() {
             self.clients.listeners.is_for_nodes = true;
-            self.metadata.log_reports.started = self.owner.journal.superblock_flushed();
+            self.metadata.log_reports.started = StartPosition::open(&mut self.owner.journal);
             self.peers_tick();
             if self.controller.is_some() {
                 return self.register_in_cluster(&config);
@@ -317,17 +318,18 @@ impl Shard {
     /// How far this shard's journal is flushed. None on a single node.
     fn flush_mark(&self) -> Option<FlushMark> {
         let cluster = self.config.cluster.as_ref()?;
+        let started = &self.metadata.log_reports.started;
         Some(FlushMark {
             node: self.config.node,
             shard: self.id,
             process: cluster.process,
             journal: *cluster.journals.get(usize::from(self.id.0))?,
-            group: self.owner.journal.flushed().0,
+            group: started.reportable(&self.owner.journal).0,
         })
     }
 
     fn log_rollback(&self) {
-        let started = self.metadata.log_reports.started.0;
+        let started = self.metadata.log_reports.started.group.0;
         let mark = self.flush_mark().zip(self.metadata.known());
         if mark.is_some_and(|(mark, known)| known.is_rolled_back(&mark, started)) {
             tracing::error!(
@@ -338,10 +340,10 @@ impl Shard {
         }
     }
 
-    /// Once per turn: reports how far the journal is flushed, if that includes a new truncation.
-    pub(super) fn report_truncation(&mut self) {
-        let (state, owner) = (&mut self.metadata.log_reports, &self.owner);
-        if state.has_flushed_truncation(&owner.partitions, &owner.journal) {
+    /// Once per turn: reports how far the journal is flushed, if that cannot wait.
+    pub(super) fn report_flushed(&mut self) {
+        let (state, owner) = (&mut self.metadata.log_reports, &mut self.owner);
+        if state.advance(&owner.partitions, &mut owner.journal) {
             self.report_logs();
         }
     }
@@ -356,12 +358,15 @@ impl Shard {
             return;
         }
         let state = &mut self.metadata.log_reports;
+        if known.has_report_of(&mark) {
+            state.started.on_reported();
+        }
         let logs = (&self.owner.partitions, self.owner.journal.flushed());
         let due = state.due((mark.node, mark.shard), known, logs, self.turn.now.ticks);
         if let Some(reports) = due {
             let command = Command::ReportLogs {
                 mark,
-                started: state.started.0,
+                started: state.started.group.0,
                 reports,
             };
             self.propose(vec![command], Call::Detached);

@@ -86,8 +86,7 @@ impl Repairer {
         if !round.is_over() {
             return false;
         }
-        if resign_if_uncommitted(round, &own, &range, context) {
-            postpone(stream, &range, context);
+        if self.resign_if_uncommitted(round, &own, &range, context) {
             return true;
         }
         let partitions = &mut *context.partitions;
@@ -106,8 +105,56 @@ impl Repairer {
             }
             (until, None) => {
                 range.end = until.unwrap_or(range.end);
+                for (node, _) in &round.offers {
+                    partitions.note_no_copy(stream, range.first, *node);
+                }
                 self.on_no_copy(round, range, context);
             }
+        }
+        true
+    }
+
+    /// Hands the leadership to a replica that has every committed record, and none of the damaged
+    /// ones. Those were never committed, then. As a follower this replica truncates them, whereas
+    /// as the leader it would commit a gap, and acknowledge the lost batch when it is resent.
+    /// Returns true if it has proposed that, or waits for more replicas to confirm it.
+    fn resign_if_uncommitted(
+        &mut self,
+        round: &Round,
+        own: &History,
+        range: &DamagedRange,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let Request { stream, from, .. } = round.request;
+        let is_led = |set: &&ReplicaSet| set.leader == Some(context.replicator.own);
+        let Some(set) = context.set_of(stream).filter(is_led) else {
+            return false;
+        };
+        if range.is_intact() || context.partitions.has_shown(stream, from) {
+            return false;
+        }
+        let lacks = |offer: &Offer| {
+            own.agreed_end(&offer.history)
+                .is_some_and(|end| end <= from)
+        };
+        let eligible = round.offers.iter().filter(|(node, _)| set.may_lead(*node));
+        let witnesses = eligible
+            .clone()
+            .filter(|(_, it)| it.is_complete && lacks(it));
+        // A replica that has restarted may lack the records only because its disk was rolled back.
+        let has_restarted = |node: &NodeId| set.candidates.restarted.contains(node);
+        let Some(to) = witnesses.map(|(node, _)| *node).min_by_key(has_restarted) else {
+            return false;
+        };
+        if has_restarted(&to) && !eligible.clone().all(|(_, offer)| lacks(offer)) {
+            return false;
+        }
+        if has_restarted(&to) && round.silent.iter().any(|node| set.may_lead(*node)) {
+            self.on_no_copy(round, *range, context);
+        } else {
+            let (set, epoch) = (set.id, set.epoch);
+            (context.replicator.proposals).push(IsrChange::Resign { set, epoch, to });
+            postpone(stream, range, context);
         }
         true
     }
@@ -154,41 +201,10 @@ impl Repairer {
         let retry_at = context.now.ticks + delay;
         let partitions = &mut *context.partitions;
         partitions.set_repair_status(stream, (from, range.end), status, retry_at);
-        for (node, _) in &round.offers {
-            partitions.note_no_copy(stream, range.first, *node);
-        }
         if status != range.status {
             self.report.add(event);
         }
     }
-}
-
-/// Hands the leadership to a replica that has every committed record, and none of the damaged ones.
-/// Those were never committed, then. As a follower this replica truncates them, whereas as the
-/// leader it would commit a gap, and acknowledge the lost batch when its producer resends it.
-/// Returns true if it has proposed that.
-fn resign_if_uncommitted(
-    round: &Round,
-    own: &History,
-    range: &DamagedRange,
-    context: &mut Context<'_>,
-) -> bool {
-    let Request { stream, from, .. } = round.request;
-    let is_led = |set: &&ReplicaSet| set.leader == Some(context.replicator.own);
-    let Some(set) = context.set_of(stream).filter(is_led) else {
-        return false;
-    };
-    if range.is_intact() || context.partitions.has_shown(stream, from) {
-        return false;
-    }
-    let witness = round.offers.iter().find(|(node, offer)| {
-        let agreed = own.agreed_end(&offer.history);
-        offer.is_complete && set.may_lead(*node) && agreed.is_some_and(|end| end <= from)
-    });
-    let (set, epoch) = (set.id, set.epoch);
-    let change = witness.map(|&(to, _)| IsrChange::Resign { set, epoch, to });
-    context.replicator.proposals.extend(change);
-    change.is_some()
 }
 
 /// Leaves the range as it is until the next attempt.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::start_position::StartPosition;
 use crate::base::{NodeId, ShardId, Span, Ticks};
 use crate::cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
 use crate::journal::{Journal, Sequence};
@@ -19,8 +20,7 @@ const REPORT_TIMEOUT: Span = Span::seconds(1);
 /// What one shard has reported.
 #[derive(Debug, Default)]
 pub struct LogReports {
-    /// The last write group that earlier processes left in the journal.
-    pub started: Sequence,
+    pub started: StartPosition,
     /// The flushed position that was last proposed, and when.
     sent: Option<(Sequence, Ticks)>,
     /// The size of each ISR at the last look, of the sets in use that this shard has a replica of.
@@ -35,18 +35,20 @@ pub struct LogReports {
 }
 
 impl LogReports {
-    /// Returns true, and makes a report due, once a truncation has been flushed. A rollback to
-    /// before it must be recognised by the flushed position: it brings back records that differ
-    /// from the committed ones, and a comparison of the logs cannot tell which are right.
-    pub fn has_flushed_truncation(&mut self, partitions: &Partitions, journal: &Journal) -> bool {
+    /// Returns true, and makes a report due, once the start position is cleared or a truncation has
+    /// been flushed. A rollback to before a truncation must be recognised by the flushed position:
+    /// it brings back records that differ from the committed ones, and a comparison of the logs
+    /// cannot tell which are right.
+    pub fn advance(&mut self, partitions: &Partitions, journal: &mut Journal) -> bool {
         if std::mem::replace(&mut self.truncated, partitions.truncated) != partitions.truncated {
             self.truncation = Some(journal.newest_staged());
         }
-        let flushed = self.truncation.take_if(|group| *group <= journal.flushed());
-        if flushed.is_some() {
+        let truncation = self.truncation.take_if(|group| *group <= journal.flushed());
+        let is_due = self.started.advance(journal) || truncation.is_some();
+        if is_due {
             self.sent = None;
         }
-        flushed.is_some()
+        is_due
     }
 
     /// Examines new metadata. Returns the log reports to propose with the position `flushed`, which

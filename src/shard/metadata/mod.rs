@@ -10,6 +10,7 @@
 pub mod controller;
 pub mod log_reports;
 pub mod quorum_seen;
+pub mod start_position;
 pub mod topic_configs;
 
 use std::collections::{BTreeSet, VecDeque};

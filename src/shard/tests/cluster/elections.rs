@@ -3,9 +3,11 @@
 
 use super::Cluster;
 use super::placing::MINIMUM;
+use super::repair::IN_BATCH;
 use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::{Recovery, ReplicaSet};
 use crate::runtime::sim::SimDisk;
+use crate::shard::tests::answers::deletion_of;
 use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, values_in};
 use crate::wire::ErrorCode;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
@@ -152,6 +154,15 @@ fn a_rollback_by_a_moment_loses_the_comparison_of_logs() {
 /// before it truncates that record, when it has reported its flushed position already.
 #[test]
 fn a_rollback_that_brings_back_truncated_records_does_not_displace_committed_ones() {
+    roll_back_a_truncation(0);
+}
+
+#[test]
+fn restarts_without_a_controller_do_not_hide_a_rollback() {
+    roll_back_a_truncation(30);
+}
+
+fn roll_back_a_truncation(restarts: usize) {
     let mut cluster = with_topic(11, 2, &[&[2, 3], &[2, 3]], "2");
     let partition = u32::from(cluster.place(TOPIC, 0).shard == ShardId::ZERO);
     write(&mut cluster, partition, "old");
@@ -172,10 +183,59 @@ fn a_rollback_that_brings_back_truncated_records_does_not_displace_committed_one
     (0..5).for_each(|node| cluster.cut_power(node));
     cluster.net.heal();
     restore(&mut cluster, 2, former);
+    for _ in 0..restarts {
+        cluster.boot(2);
+        cluster.pass(Span::millis(100));
+        cluster.stop(2);
+        cluster.until("it has stopped", |it| !it.is_up(2));
+    }
     (0..5).for_each(|node| cluster.boot(node));
     cluster.until_whole();
 
     check(&mut cluster, partition, &["old", "new"]);
+}
+
+#[test]
+fn a_damaged_record_that_was_never_committed_is_truncated_and_leaves_no_gap() {
+    // After 10 s the leader has found the damage, and waits for its followers.
+    for followers_late_by in [0, 10].map(Span::seconds) {
+        let mut cluster = with_topic(12, 1, &[&[2, 3, 4]], "2");
+        write(&mut cluster, 0, "old");
+        (3..5).for_each(|node| cluster.kill(node));
+        cluster.ask_later(2, &produce_of(TOPIC, 0, -1, batch_of(b"uncommitted")), 9);
+        cluster.pass(Span::millis(300));
+        cluster.kill(2);
+        cluster.flip_bit(2, b"uncommitted", IN_BATCH);
+
+        cluster.boot(2);
+        cluster.pass(followers_late_by);
+        (3..5).for_each(|node| cluster.boot(node));
+        cluster.until_repaired();
+
+        assert_eq!(cluster.metric_of(2, "thalweg_gap_ranges"), 0);
+        check(&mut cluster, 0, &["old"]);
+    }
+}
+
+#[test]
+fn a_rolled_back_replica_does_not_prove_that_a_damaged_record_was_never_committed() {
+    let mut cluster = with_topic(13, 1, &[&[2, 3, 4]], "2");
+    cluster.pass(Span::seconds(1));
+    let former = snapshot(&mut cluster, 3, &[0]);
+    let values = ["a damaged value", "an intact value"];
+    values
+        .iter()
+        .for_each(|value| write(&mut cluster, 0, value));
+    (0..5).for_each(|node| cluster.kill(node));
+    restore(&mut cluster, 3, former);
+    cluster.flip_bit(2, values[0].as_bytes(), IN_BATCH);
+
+    (0..4).for_each(|node| cluster.boot(node));
+    cluster.pass(Span::seconds(15));
+    cluster.boot(4);
+    cluster.until_repaired();
+
+    check(&mut cluster, 0, &values);
 }
 
 /// Node 0 and the rolled-back node 2 are a majority that has never heard of the topic.
@@ -300,6 +360,30 @@ fn after_an_unclean_election_the_complete_replica_truncates_to_the_new_leader() 
         check(&mut cluster, 0, &["both", "later"]);
         check(&mut cluster, 1, &["both", "only on 2"]);
     }
+}
+
+#[test]
+fn a_log_start_from_before_an_unclean_election_deletes_no_later_record() {
+    let mut cluster = with_topic(14, 1, &[&[2, 3]], "1");
+    write(&mut cluster, 0, "both");
+    kill_and_wait(&mut cluster, 3);
+    (0..3).for_each(|_| write(&mut cluster, 0, "only on 2"));
+    let deleted = cluster.ask(2, &deletion_of(TOPIC, &[(0, 3)]).with_timeout_ms(5_000), 2);
+    assert_eq!(deleted.topics[0].partitions[0].low_watermark, 3);
+    kill_and_wait(&mut cluster, 2);
+    cluster.boot(3);
+    cluster.until("node 3 is elected", |it| {
+        elect_unclean(it, 0) == Some(ErrorCode::None)
+    });
+    let values = ["both", "one", "two", "three"];
+    values[1..]
+        .iter()
+        .for_each(|value| write(&mut cluster, 0, value));
+
+    cluster.boot(2);
+    cluster.until_whole();
+
+    check(&mut cluster, 0, &values);
 }
 
 #[test]

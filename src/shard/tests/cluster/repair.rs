@@ -52,7 +52,7 @@ impl Cluster {
         (0..NODES).for_each(|node| self.boot(node));
     }
 
-    fn metric_of(&mut self, node: usize, name: &str) -> u64 {
+    pub fn metric_of(&mut self, node: usize, name: &str) -> u64 {
         let mut all = Vec::new();
         let machine = self.net.world(node).machine(ShardId::ZERO);
         machine.iter().for_each(|it| it.readings(&mut all));
@@ -308,24 +308,4 @@ fn a_fetch_or_a_catch_up_read_that_finds_damage_has_it_repaired() {
         assert_eq!(cluster.metric_of(leader, REPAIRED), 1);
         cluster.check_replicas();
     }
-}
-
-#[test]
-fn a_damaged_record_that_was_never_committed_is_truncated_and_leaves_no_gap() {
-    let (mut cluster, leader) = with_values(790);
-    let followers = (0..NODES).filter(|node| *node != leader);
-    followers.for_each(|node| cluster.kill(node));
-    let request = produce_of(TOPIC, 0, -1, batch_of(b"uncommitted"));
-    cluster.ask_later(leader, &request, 9);
-    cluster.pass(Span::millis(300));
-    cluster.kill(leader);
-    cluster.flip_bit(leader, b"uncommitted", IN_BATCH);
-
-    cluster.boot_all();
-    cluster.until_repaired();
-
-    for node in 0..NODES {
-        assert_eq!(cluster.metric_of(node, "thalweg_gap_ranges"), 0);
-    }
-    cluster.check_everywhere(&VALUES);
 }

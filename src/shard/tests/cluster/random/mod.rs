@@ -99,6 +99,7 @@ const EVENTS: &[&str] = &[
     "fault: planned stop",
     "fault: power cut",
     "fault: power cut of all nodes",
+    "fault: restarts without a controller",
     "group: classic member synced",
     "group: share record accepted",
     "group: streams heartbeat",

@@ -59,6 +59,7 @@ impl Run {
                 lost.push(node);
             }
         }
+        lost.iter().for_each(|node| self.restart_alone(*node));
         // The newest metadata may be on a minority of the sound nodes only. Those return first:
         // no protocol could tell that a majority without them has forgotten a decision.
         let version = self.sim.metadata.version();
@@ -75,6 +76,20 @@ impl Run {
             restart(&mut self.sim, node);
             let gap = pick(&mut self.sim.random, &[0, 0, 100, 1_000, 2_500]);
             self.pass(Span::millis(gap));
+        }
+    }
+
+    /// Sometimes restarts a node again and again while all others are down.
+    fn restart_alone(&mut self, node: usize) {
+        let cluster = &mut self.sim.cluster;
+        if (0..cluster.nodes).any(|it| cluster.is_up(it)) || !self.sim.random.one_in(3) {
+            return;
+        }
+        self.sim.event("fault: restarts without a controller", node);
+        for _ in 0..self.sim.random.below(20) {
+            restart(&mut self.sim, node);
+            self.pass(Span::millis(70));
+            self.sim.cluster.kill(node);
         }
     }
 

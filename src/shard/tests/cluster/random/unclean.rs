@@ -8,6 +8,7 @@ use super::sim::Sim;
 use crate::base::{Span, Ticks};
 use crate::cluster::{MINIMUM, PartitionPlace};
 use crate::log::LeaderEpoch;
+use crate::shard::tests::answers::deletion_of;
 use crate::shard::tests::{batch_of, creation, name, produce_of};
 use crate::wire::messages::ElectLeadersRequest;
 use crate::wire::messages::elect_leaders_request::TopicPartitions;
@@ -24,6 +25,8 @@ pub struct UncleanPartition {
     may_elect_until: Ticks,
     /// The records that were acknowledged since the last election.
     promised: Vec<usize>,
+    /// The offset of the last acknowledged record.
+    last_offset: i64,
     pub acknowledged: usize,
 }
 
@@ -81,6 +84,7 @@ impl UncleanPartition {
             sent: (0, None),
             may_elect_until: Ticks(0),
             promised: Vec::new(),
+            last_offset: -1,
             acknowledged: 0,
         }
     }
@@ -105,15 +109,29 @@ impl UncleanPartition {
         let Answer::Came(response) = self.writer.ask(&mut sim.cluster, request, 9) else {
             return;
         };
-        match response.responses[0].partition_responses[0].error_code {
+        let result = &response.responses[0].partition_responses[0];
+        match result.error_code {
             0 if self.sent.1 == leader.map(|(_, epoch)| epoch) => {
-                self.acknowledged += 1;
-                self.promised.push(self.sent.0);
+                self.on_acknowledged(sim, result.base_offset);
             }
             0 => {}
             code => sim.expect_retriable("Produce", code, UNCLEAN_TOPIC),
         }
         self.writer.rest(&sim.cluster, sim.pause(40));
+    }
+
+    /// Sometimes deletes all earlier records, so that the replicas' log starts differ too.
+    fn on_acknowledged(&mut self, sim: &mut Sim, offset: i64) {
+        if offset <= std::mem::replace(&mut self.last_offset, offset) {
+            sim.tally.hit("event: records lost by an unclean election");
+        }
+        if let Some(node) = self.writer.node.filter(|_| sim.random.one_in(12)) {
+            let request = deletion_of(UNCLEAN_TOPIC, &[(0, offset)]);
+            sim.cluster.ask_later(node, &request, 2);
+            self.promised.clear();
+        }
+        self.acknowledged += 1;
+        self.promised.push(self.sent.0);
     }
 
     fn elect(&mut self, sim: &mut Sim) {
@@ -138,9 +156,6 @@ impl UncleanPartition {
         if let Some(lost) = self.promised.iter().find(|it| !is_stored(it)) {
             let detail = format!("{UNCLEAN_TOPIC}: record {lost}");
             sim.violate("an acknowledged record is lost", detail);
-        }
-        if stored.len() < self.acknowledged {
-            sim.tally.hit("event: records lost by an unclean election");
         }
     }
 }

@@ -1,0 +1,86 @@
+//! The position at which a shard found its journal, which the controller compares with the one that
+//! was flushed before (`cluster::election`).
+//!
+//! Every start writes a few groups. A rolled-back disk that restarts without a controller would so
+//! pass the recorded position, and its rollback would go unnoticed. The journal therefore keeps the
+//! position of the first such start until the controller has seen it.
+//!
+//! It is stored as the first index of the empty stream `StreamId::STARTS`: twice the write group,
+//! plus one until the controller has seen it, and plus two afterwards.
+
+use crate::journal::{Index, Journal, Sequence, StreamId};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Unreported,
+    /// The metadata has a report of this process.
+    Reported,
+    /// This write group records that.
+    Clearing(Sequence),
+    /// The next start uses the position that it finds itself.
+    Cleared,
+}
+
+#[derive(Debug, Default)]
+pub struct StartPosition {
+    /// The last write group that a process with a committed report has left.
+    pub group: Sequence,
+    state: State,
+}
+
+impl StartPosition {
+    /// Reads the position of a journal that has just been opened, or stores it.
+    pub fn open(journal: &mut Journal) -> Self {
+        let stored = journal
+            .range(StreamId::STARTS)
+            .map(|(first, _)| first.0.unsigned_abs());
+        let unreported = stored.filter(|index| index % 2 == 1);
+        let group = unreported.map_or(journal.superblock_flushed(), |index| Sequence(index / 2));
+        let position = Self {
+            group,
+            state: State::Unreported,
+        };
+        if unreported.is_none() {
+            // A journal that refuses this does not advance either.
+            let _ = journal.trim(StreamId::STARTS, position.index(1));
+        }
+        position
+    }
+
+    pub fn on_reported(&mut self) {
+        if self.state == State::Unreported {
+            self.state = State::Reported;
+        }
+    }
+
+    /// Clears the stored position once it is reported. Returns true when that has been flushed.
+    pub fn advance(&mut self, journal: &mut Journal) -> bool {
+        match self.state {
+            State::Reported => {
+                if let Ok(placed) = journal.trim(StreamId::STARTS, self.index(2)) {
+                    self.state = State::Clearing(placed.group);
+                }
+                false
+            }
+            State::Clearing(group) if group <= journal.flushed() => {
+                self.state = State::Cleared;
+                true
+            }
+            State::Unreported | State::Clearing(_) | State::Cleared => false,
+        }
+    }
+
+    /// Returns the position that the next start is sure to report, or exceed, with a sound disk.
+    pub fn reportable(&self, journal: &Journal) -> Sequence {
+        if self.state == State::Cleared {
+            journal.flushed()
+        } else {
+            self.group
+        }
+    }
+
+    fn index(&self, step: i64) -> Index {
+        Index(2 * self.group.0 as i64 + step)
+    }
+}
