@@ -6,6 +6,7 @@ use kafka_protocol::protocol::Request;
 
 use super::super::clients::{Answer, Line};
 use super::super::raising::moves;
+use super::focus::Focus;
 use super::ledger::PartitionId;
 use super::scenario::pick;
 use super::sim::Sim;
@@ -60,11 +61,21 @@ pub fn draw_topic(sim: &mut Sim, topic: &str) -> CreateTopicsRequest {
     }
     if topic == FIRST_TOPIC {
         configs.push(("max.message.bytes", "20000000"));
+    } else if sim.scenario.focus == Some(Focus::DivergentLogs) {
+        let policy = pick(&mut sim.random, &["delete", "compact,delete"]);
+        configs = vec![("cleanup.policy", policy), ("max.compaction.lag.ms", "500")];
     } else if sim.random.one_in(3) {
         let policy = pick(&mut sim.random, &["compact", "compact,delete"]);
         configs.extend([("cleanup.policy", policy), ("max.compaction.lag.ms", "500")]);
     }
-    let mut request = creation(topic, 1 + sim.random.below(3) as i32, &configs);
+    let (partitions, factor) = match sim.scenario.focus {
+        Some(Focus::DivergentLogs) if topic != FIRST_TOPIC => (3, 3),
+        // Writes to it do not wait for the delayed link.
+        Some(Focus::LateMetadata) if configs.is_empty() => (1, 1),
+        Some(Focus::LateMetadata) => (1, factor),
+        _ => (1 + sim.random.below(3) as i32, factor),
+    };
+    let mut request = creation(topic, partitions, &configs);
     request.topics[0].replication_factor = factor;
     request.with_timeout_ms(2_000)
 }
@@ -83,8 +94,15 @@ impl Admin {
         self.operation.is_none()
     }
 
+    /// Abandons the current request, which may still take effect.
+    pub fn give_up(&mut self, sim: &mut Sim) {
+        self.line.give_up(&mut sim.cluster);
+        self.operation = None;
+    }
+
     pub fn step(&mut self, sim: &mut Sim, may_begin: bool) {
-        if self.operation.is_none() && may_begin && sim.random.one_in(40) {
+        let steps = if sim.scenario.focus.is_some() { 10 } else { 40 };
+        if self.operation.is_none() && may_begin && sim.random.one_in(steps) {
             (self.operation, self.attempts) = (self.draw(sim), 0);
         }
         let Some((event, operation)) = self.operation.take() else {

@@ -66,7 +66,7 @@ pub struct Run {
     pub versions: Vec<u64>,
     /// Clients begin new work, and the administrator does.
     pub is_writing: bool,
-    is_administered: bool,
+    pub is_administered: bool,
 }
 
 pub fn run(seed: u64) -> Outcome {
@@ -109,6 +109,7 @@ impl Run {
         }
         scale_down(Some(scenario.has_small_limits));
         let nodes = scenario.nodes();
+        let transactors = scenario.focus.map_or(2, Focus::transactors);
         let mut sim = Sim {
             cluster: scenario.cluster(seed, &mut random),
             scenario,
@@ -127,8 +128,8 @@ impl Run {
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
-            transactors: (2..4)
-                .map(|it| Transactor::new(&mut sim, it, it == 3))
+            transactors: (2..2 + transactors)
+                .map(|it| Transactor::new(&mut sim, it, it >= 3))
                 .collect(),
             consumers: Vec::new(),
             groups: None,
@@ -150,7 +151,8 @@ impl Run {
             self.inject_focused_faults(focus)?;
             self.is_administered = false;
             self.heal()?;
-            return self.check_all();
+            self.check_all()?;
+            return self.check_isolated_leader();
         }
         let duration = self.sim.scenario.duration;
         self.inject_faults(Span(duration.0 / 2));
@@ -174,7 +176,7 @@ impl Run {
         }
         self.heal()?;
         self.check_all()?;
-        if self.sim.random.one_in(8) {
+        if !self.sim.scenario.has_sound_disks() || self.sim.random.one_in(8) {
             return self.check_placement();
         }
         self.check_tolerated_fault()

@@ -25,9 +25,9 @@ const LAST_OFFSET: i64 = i64::from_be_bytes(*b"<offset>");
 pub const DAMAGE_BEGINS: &str = "the simulator has damaged a sound disk";
 
 impl Run {
-    /// The cluster is healthy, and no client writes.
+    /// The cluster is healthy, its disks are sound, and no client writes.
     pub fn check_tolerated_fault(&mut self) -> Option<()> {
-        if self.sim.cluster.nodes < 3 || !self.sim.scenario.has_sound_disks() {
+        if self.sim.cluster.nodes < 3 {
             return Some(());
         }
         match self.sim.random.below(3) {

@@ -2,6 +2,7 @@
 //! commits offsets, and sometimes aborts while batches are in flight.
 
 use super::super::clients::{Answer, Line};
+use super::focus::Focus;
 use super::ledger::{PartitionId, Transaction};
 use super::scenario::pick;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
@@ -40,7 +41,7 @@ pub struct Transactor {
     transactional_id: String,
     /// KIP-890: leaders add partitions, and each transaction has a new epoch.
     is_protocol_2: bool,
-    coordinator: Line,
+    pub coordinator: Line,
     identity: (i64, i16),
     state: State,
     senders: Vec<Sender>,
@@ -151,7 +152,8 @@ impl Transactor {
     }
 
     fn begin(&mut self, sim: &mut Sim) {
-        if sim.random.one_in(8) {
+        let is_focused = sim.scenario.focus.is_some();
+        if sim.random.one_in(if is_focused { 3 } else { 8 }) {
             // The producer's next marker would hide a transaction that has stayed open by mistake.
             sim.tally.hit("transaction: producer replaced");
             self.transactional_id.push('+');
@@ -164,7 +166,9 @@ impl Transactor {
             .iter()
             .max_by_key(|id| sim.place(**id).map(|it| it.stream));
         self.partitions = newest.copied().into_iter().collect();
-        for _ in 0..sim.random.below(4) {
+        // A short transaction can end before the metadata arrives.
+        let is_short = sim.scenario.focus == Some(Focus::LateMetadata);
+        for _ in 0..sim.random.below(if is_short { 1 } else { 4 }) {
             self.partitions.push(pick(&mut sim.random, &all));
         }
         self.partitions.sort_unstable();
