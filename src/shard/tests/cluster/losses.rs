@@ -349,7 +349,8 @@ fn partitions_whose_only_replica_was_lost_have_no_leader_whatever_their_past() {
         .with_timeout_ms(10_000);
     let response = cluster.ask(1, &request, 5);
     assert!(response.responses.iter().all(|it| it.error_code == 0));
-    cluster.create_topic(0, TOPIC, 1);
+    // Another node may not know of the deletion yet.
+    cluster.create_topic(1, TOPIC, 1);
     cluster.produce("anew");
     cluster.until_whole();
     cluster.check_everywhere(&["anew"]);
