@@ -105,9 +105,8 @@ impl Repairer {
             }
             (until, None) => {
                 range.end = until.unwrap_or(range.end);
-                for (node, _) in &round.offers {
-                    partitions.note_no_copy(stream, range.first, *node);
-                }
+                let lacking = round.offers.iter();
+                lacking.for_each(|(node, _)| partitions.note_no_copy(stream, range.first, *node));
                 self.on_no_copy(round, range, context);
             }
         }

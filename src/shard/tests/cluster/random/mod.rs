@@ -9,8 +9,8 @@
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
 //! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
-//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults`, `focus` and `outage` break
-//! things. `run` puts them together, and `checks` and `tolerated` end each run.
+//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults`, `focused_faults` and `outage`
+//! break things. `run` puts them together, and `checks` and `tolerated` end each run.
 
 mod admin;
 mod checks;
@@ -19,6 +19,7 @@ mod deleted_offsets;
 mod faults;
 mod flushed;
 mod focus;
+mod focused_faults;
 mod groups;
 mod ledger;
 mod outage;

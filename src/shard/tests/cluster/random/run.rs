@@ -16,7 +16,6 @@ use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Scenario};
 use super::sim::{Sim, is_logged};
-use super::tolerated::DAMAGE_BEGINS;
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
 use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
@@ -29,6 +28,8 @@ use crate::wire::messages::FindCoordinatorRequest;
 
 /// The group whose offsets are committed without members.
 pub const GROUP: &str = "committers";
+/// A line in the log, after which nodes have a reason to log errors.
+pub const DAMAGE_BEGINS: &str = "the simulator has damaged a sound disk";
 const STEP: Span = Span::millis(5);
 /// Longer than any timeout that a healed cluster may have to wait for.
 const PATIENCE: Span = Span::seconds(35);
@@ -105,7 +106,7 @@ impl Run {
         let mut random = Random::with_seed(seed).fork(21);
         let mut scenario = Scenario::draw(&mut random);
         if let Some(focus) = Focus::of(seed) {
-            focus.narrow(&mut scenario);
+            scenario.narrow(focus);
         }
         scale_down(Some(scenario.has_small_limits));
         let nodes = scenario.nodes();

@@ -109,6 +109,21 @@ impl Scenario {
         }
     }
 
+    /// Gives the scenario the smallest cluster that has the race, and no other faults.
+    pub fn narrow(&mut self, focus: Focus) {
+        (self.shards, self.disk_loss) = match focus {
+            Focus::LateMetadata => (vec![1; 5], DiskLoss::None),
+            Focus::UnevenConnections => (vec![3; 3], DiskLoss::None),
+            Focus::DivergentLogs => (vec![1; 3], DiskLoss::None),
+            Focus::LateReturns => (vec![1; 5], DiskLoss::Replaced),
+        };
+        self.focus = Some(focus);
+        self.is_grown = false;
+        self.has_huge_batch = false;
+        self.has_disk_faults = false;
+        self.has_unclean_elections = false;
+    }
+
     pub fn nodes(&self) -> usize {
         self.shards.len()
     }

@@ -4,7 +4,7 @@
 use super::super::clients::{Answer, Line};
 use super::admin::FIRST_TOPIC;
 use super::faults::restart;
-use super::run::{GROUP, Run};
+use super::run::{DAMAGE_BEGINS, GROUP, Run};
 use super::scenario::pairs;
 use super::sim::Sim;
 use crate::base::{NodeId, Span};
@@ -21,8 +21,6 @@ const BATCH_BYTES: usize = 40_000;
 const SATURATED_BYTES_PER_SECOND: u64 = 100_000;
 /// The offset whose commit is damaged. Its bytes occur nowhere else on a disk.
 const LAST_OFFSET: i64 = i64::from_be_bytes(*b"<offset>");
-/// A line in the log, after which nodes have a reason to log errors.
-pub const DAMAGE_BEGINS: &str = "the simulator has damaged a sound disk";
 
 impl Run {
     /// The cluster is healthy, its disks are sound, and no client writes.
