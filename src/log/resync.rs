@@ -10,7 +10,7 @@ use super::damage::{DamagedRange, RepairStatus};
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::transactions::Aborted;
-use crate::base::{NodeId, Ticks};
+use crate::base::{NodeId, Ticks, is_planted};
 use crate::journal::{Journal, Slice, StreamId};
 
 /// How far a replica has compacted a partition. All zero if the topic is not compacted.
@@ -74,7 +74,14 @@ impl Partitions {
         };
         let (start, end) = (partition.log_start, partition.end);
         let own = self.compaction_state(journal, stream, &[]);
-        let before = (theirs.forgotten > range.first).then_some((own.until, range.first));
+        // A damaged tombstone that compaction has not reached here may have its key's value at any
+        // earlier offset, in the compacted part of the log too.
+        let may_miss_tombstone = theirs.forgotten > range.first && own.until < range.end;
+        let from = match is_planted("compacted records are not resynced") {
+            true => own.until,
+            false => start,
+        };
+        let before = may_miss_tombstone.then_some((from, range.first));
         let after = (theirs.until < own.forgotten).then_some((range.end, own.forgotten));
         let mut is_needed = false;
         for (from, until) in before.into_iter().chain(after) {

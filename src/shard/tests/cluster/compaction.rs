@@ -267,17 +267,36 @@ fn check_disk_put_back(meanwhile: impl FnOnce(&mut Cluster, usize)) {
     assert!(!found.contains(&b"deleted".to_vec()), "{found:?}");
 }
 
-/// The damaged record is a tombstone that the other replicas have dropped, together with its key.
 #[test]
 fn a_deleted_key_does_not_come_back_with_a_repair_from_a_replica_that_has_compacted_further() {
+    assert!(!is_key_back_after_repair(false));
+}
+
+#[test]
+fn a_deleted_key_does_not_come_back_from_the_compacted_part_of_a_repaired_replica() {
+    assert!(!is_key_back_after_repair(true));
+
+    let _planted = plant("compacted records are not resynced");
+    assert!(is_key_back_after_repair(true), "the bug is noticed");
+}
+
+/// Damages a tombstone that the other replicas have dropped, together with its key. If
+/// `compacts_value`, the damaged replica has compacted its log past the key's value before.
+fn is_key_back_after_repair(compacts_value: bool) -> bool {
     let mut cluster = Cluster::formed(95);
     cluster.create_compacted("0");
     let stream = cluster.place(TOPIC, 0).stream;
     let victim = (cluster.leads() + 1) % NODES;
-    let machine = cluster.net.world(victim).machine_mut(ShardId::ZERO);
-    // Without its clock the shard compacts nothing.
-    machine.expect("it is up").owner.retention = None;
     cluster.write_one("a key", Some("deleted"));
+    if compacts_value {
+        cluster.pass(Span::seconds(40));
+    }
+    let machine = cluster.net.world(victim).machine_mut(ShardId::ZERO);
+    let owner = &mut machine.expect("it is up").owner;
+    let own = (owner.partitions).compaction_state(&owner.journal, stream, &[]);
+    assert_eq!(own.until.0, i64::from(compacts_value));
+    // Without its clock the shard compacts nothing.
+    owner.retention = None;
     cluster.pass(Span::seconds(1));
     cluster.write_one("a key", None);
     for round in 0..3 {
@@ -294,7 +313,8 @@ fn a_deleted_key_does_not_come_back_with_a_repair_from_a_replica_that_has_compac
     cluster.until_repaired();
 
     let found = cluster.values_on_disk(victim, stream);
-    assert!(!found.is_empty() && !found.contains(&b"deleted".to_vec()));
+    assert!(!found.is_empty());
+    found.contains(&b"deleted".to_vec())
 }
 
 /// The follower has missed a tombstone that the restarted leader may have dropped, so it has to
