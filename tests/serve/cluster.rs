@@ -42,8 +42,12 @@ impl Nodes {
     }
 
     pub fn begin(&mut self, node: usize) {
+        self.begin_with_peers(node, &[]);
+    }
+
+    pub fn begin_with_peers(&mut self, node: usize, flags: &[&str]) {
         let peers = self.ports[1].map(|port| format!("127.0.0.1:{port}"));
-        self.begin_with(node, &["--peers", &peers.join(",")]);
+        self.begin_with(node, &[&["--peers", &peers.join(",")], flags].concat());
     }
 
     fn begin_with(&mut self, node: usize, flags: &[&str]) {

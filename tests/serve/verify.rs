@@ -113,6 +113,32 @@ fn a_replica_that_differs_is_named_and_one_that_is_down_has_another_exit_code() 
 }
 
 #[test]
+fn a_node_that_came_back_with_too_few_shards_says_which_replicas_it_lacks() {
+    let mut nodes = Nodes::down("verify-shards");
+    (0..3).for_each(|node| nodes.begin_with_peers(node, &["--shards", "2"]));
+    nodes.await_whole();
+    let created = nodes.try_to("topic create orders --partitions 6", "");
+    created.expect("the topic is created");
+    nodes.await_whole();
+    for partition in 0..6 {
+        produce(&nodes, &format!("orders --partition {partition}"), "one\n");
+    }
+    nodes.kill(2);
+    std::fs::remove_dir_all(nodes.data(2)).expect("it is ours");
+    nodes.begin_with_peers(2, &["--shards", "1"]);
+    wait_for("the node is back", || {
+        let status = nodes.run("cluster status", "")?;
+        status.contains("Node 3 has fewer than").then_some(())
+    });
+
+    let (code, text) = verify(&nodes, &[]);
+
+    assert_eq!(code, 75, "{text}");
+    assert!(text.contains("no such replica"), "{text}");
+    assert!(!text.contains("no answer"), "{text}");
+}
+
+#[test]
 fn damage_that_no_other_replica_can_repair_is_named_with_its_offsets() {
     let mut nodes = cluster("verify-damage", &[]);
     let created = nodes.try_to(

@@ -429,7 +429,9 @@ impl Shard {
         if any_replica {
             let place = self.find_partition(topic, index)?;
             let set = place.set.and_then(|set| self.metadata.known()?.set(set));
-            if set.is_some_and(|set| set.nodes.contains(&self.config.node)) {
+            // A node that came back with too few shards is in the set without having a replica.
+            let has_shard = self.config.shards.contains(&place.shard);
+            if has_shard && set.is_some_and(|set| set.nodes.contains(&self.config.node)) {
                 return Ok(place);
             }
         }
