@@ -19,8 +19,8 @@ pub(super) struct Pattern {
     left: u32,
     /// The bits of `head` before the time.
     time_shift: u32,
-    /// The bits of the time that come from its second byte, if it has one.
-    time_high: u64,
+    /// The bits of the time's varint that hold its value: seven of each byte.
+    time_mask: u64,
     /// Where the value's length is, its bytes, and which of them are of the length.
     value_at: usize,
     value: u16,
@@ -63,20 +63,17 @@ impl Pattern {
         }
         let attributes = 0xff << bits(length);
         // Of the time only how many bytes it has.
-        let (times, time_high) = match time {
-            1 => (0x7f, 0),
-            _ => (0x7f7f, 0x3f80),
-        };
+        let time_mask = if time == 1 { 0x7f } else { 0x7f7f };
         let whole = u64::MAX >> 56_u32.wrapping_sub(bits(key_at));
         let offset_low = head >> bits(offset_at) & 0x7e;
         Some(Self {
             stride: record.len(),
             head,
-            fixed: whole & !attributes & !(times << bits(time_at)),
+            fixed: whole & !attributes & !(time_mask << bits(time_at)),
             step: 2 << bits(offset_at),
             left: (0x7e_u64.wrapping_sub(offset_low) >> 1) as u32,
             time_shift: bits(time_at),
-            time_high,
+            time_mask,
             value_at,
             value,
             value_fixed: if value_width == 1 { 0xff } else { 0xffff },
@@ -86,7 +83,7 @@ impl Pattern {
     /// Passes over the records at the start of `bytes` that are as this one foretells, `most` at
     /// most. Returns how many those are.
     pub fn follow(&self, bytes: &[u8], most: u32, times: &mut Times) -> u32 {
-        let [mut earliest, mut latest] = *times;
+        let (mut earliest, mut latest) = (i64::MAX, i64::MIN);
         let (mut head, mut count) = (self.head, 0);
         let mut records = bytes.chunks_exact(self.stride);
         while count < most.min(self.left)
@@ -102,13 +99,15 @@ impl Pattern {
             {
                 break;
             }
-            let time = own >> self.time_shift;
-            let time = unzigzag(time & 0x7f | time >> 1 & self.time_high);
+            let time = sort_key(own >> self.time_shift & self.time_mask);
             earliest = earliest.min(time);
             latest = latest.max(time);
             count = count.wrapping_add(1);
         }
-        *times = [earliest, latest];
+        if count > 0 {
+            let [first, last] = *times;
+            *times = [first.min(time_of(earliest)), last.max(time_of(latest))];
+        }
         count
     }
 
@@ -116,6 +115,18 @@ impl Pattern {
     pub fn bytes(&self, count: u32) -> usize {
         self.stride.wrapping_mul(count as usize)
     }
+}
+
+/// Maps a zigzag varint without its continuation bits to a number that sorts as its value does. The
+/// loop over records then decodes only the earliest and the latest time.
+fn sort_key(varint: u64) -> i64 {
+    (varint ^ (varint & 1).wrapping_neg()) as i64
+}
+
+/// Decodes the varint of one or two bytes that has this `sort_key`.
+fn time_of(key: i64) -> i64 {
+    let varint = if key < 0 { !key } else { key } as u64;
+    unzigzag(varint & 0x7f | varint >> 1 & 0x3f80)
 }
 
 fn bits(bytes: u32) -> u32 {
@@ -170,6 +181,20 @@ mod tests {
         let mut times = [i64::MAX, i64::MIN];
         let count = pattern.follow(rest, 1_000, &mut times);
         (count, times)
+    }
+
+    #[test]
+    fn the_sort_key_orders_and_preserves_every_time_of_up_to_two_bytes() {
+        let mut previous = i64::MIN;
+        for time in -8_192_i64..8_192 {
+            let zigzag = (time << 1 ^ time >> 63) as u64;
+
+            let key = sort_key(zigzag & 0x7f | zigzag >> 7 << 8);
+
+            assert!(previous < key, "{time}");
+            assert_eq!(time_of(key), time);
+            previous = key;
+        }
     }
 
     #[test]
