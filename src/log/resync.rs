@@ -74,17 +74,8 @@ impl Partitions {
         };
         let (start, end) = (partition.log_start, partition.end);
         let own = self.compaction_state(journal, stream, &[]);
-        // A damaged tombstone that compaction has not reached here may have its key's value at any
-        // earlier offset, in the compacted part of the log too.
-        let may_miss_tombstone = theirs.forgotten > range.first && own.until < range.end;
-        let from = match is_planted("compacted records are not resynced") {
-            true => own.until,
-            false => start,
-        };
-        let before = may_miss_tombstone.then_some((from, range.first));
-        let after = (theirs.until < own.forgotten).then_some((range.end, own.forgotten));
         let mut is_needed = false;
-        for (from, until) in before.into_iter().chain(after) {
+        for (from, until) in resync_ranges((range.first, range.end), &own, theirs) {
             let intact = DamagedRange {
                 first: from.max(start),
                 end: until.min(end),
@@ -139,5 +130,55 @@ impl Partitions {
             known.aborted.dedup_by_key(|it| it.last);
             state.transactions.take_if(|known| known.is_empty());
         }
+    }
+}
+
+/// Returns the offsets that must be resynced before and after the damaged range `first..end`.
+fn resync_ranges(
+    (first, end): (Offset, Offset),
+    own: &CompactionState,
+    theirs: &CompactionState,
+) -> impl Iterator<Item = (Offset, Offset)> + use<> {
+    let after = (theirs.until < own.forgotten).then_some((end, own.forgotten));
+    let replaced_end = after.map_or(end, |(_, until)| until.max(end));
+    // The copies may lack a tombstone that compaction has not reached here. Its key's value can be
+    // at any earlier offset, in the compacted part of the log too.
+    let may_miss_tombstone = first.max(own.until) < replaced_end.min(theirs.forgotten);
+    let from = match is_planted("compacted records are not resynced") {
+        true => own.until,
+        false => Offset(0),
+    };
+    let before = may_miss_tombstone.then_some((from, first));
+    before.into_iter().chain(after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of damage at 50..60. Each state is `until` and `forgotten`.
+    fn ranges(own: (i64, i64), theirs: (i64, i64)) -> Vec<(i64, i64)> {
+        let [own, theirs] = [own, theirs].map(|(until, forgotten)| CompactionState {
+            until: Offset(until),
+            forgotten: Offset(forgotten),
+            aborted: None,
+        });
+        let ranges = resync_ranges((Offset(50), Offset(60)), &own, &theirs);
+        ranges.map(|(from, until)| (from.0, until.0)).collect()
+    }
+
+    #[test]
+    fn all_earlier_records_are_resynced_if_any_replaced_tombstone_was_not_applied() {
+        assert_eq!(ranges((20, 20), (90, 90)), [(0, 50)]);
+        assert_eq!(ranges((55, 55), (90, 90)), [(0, 50)]);
+        // After a restart, `forgotten` is an upper bound that may lie beyond `until`.
+        assert_eq!(ranges((70, 99), (90, 90)), [(0, 50), (60, 99)]);
+    }
+
+    #[test]
+    fn earlier_records_stay_if_the_copies_lack_no_tombstone_that_is_still_needed() {
+        assert_eq!(ranges((20, 20), (50, 50)), []);
+        assert_eq!(ranges((70, 70), (90, 90)), []);
+        assert_eq!(ranges((99, 99), (90, 90)), [(60, 99)]);
     }
 }
