@@ -49,6 +49,10 @@ pub enum LogError {
     /// The batch neither repeats nor follows the producer's last one
     /// (OUT_OF_ORDER_SEQUENCE_NUMBER).
     OutOfOrderSequence { expected: i32, found: i32 },
+    /// The batch precedes the remembered ones of its producer, and all before those is committed.
+    /// DUPLICATE_SEQUENCE_NUMBER for a client that never reuses a sequence; for any other, as
+    /// `OutOfOrderSequence`.
+    DuplicateSequence { expected: i32, found: i32 },
     /// An earlier batch of the producer is not in the log, and may have been refused with a
     /// retriable error (NOT_LEADER_OR_FOLLOWER). The producer resends its batches in order.
     EarlierBatchMissing,

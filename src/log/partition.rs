@@ -8,12 +8,12 @@ use super::config::TopicConfig;
 use super::epochs::Epochs;
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
-use super::producers::{FirstSequence, Kept, Producers};
+use super::producers::{Claim, FirstSequence, Kept, Producers};
 use super::replicated::SetNumber;
 use super::retention_arrivals::Arrivals;
 use super::settled::Decided;
 use super::transactions::Transactions;
-use crate::base::{Now, Span, Ticks};
+use crate::base::{Now, Span, Ticks, is_planted};
 use crate::journal::{Entry, EntryHead, StreamId};
 use crate::wire::batch::{CheckedBatch, Marker};
 
@@ -129,7 +129,8 @@ impl Partition {
             return Ok(Verdict::Unfinished);
         };
         if let Some(claim) = claim {
-            self.producers.check(&claim, first, now.ticks, expiration)?;
+            let checked = self.producers.check(&claim, first, now.ticks, expiration);
+            checked.map_err(|error| self.unless_duplicate(error, &claim))?;
             if !batch.header.is_transactional() && self.open_transaction(claim.id).is_some() {
                 return Err(LogError::InvalidTransactionState);
             }
@@ -137,6 +138,28 @@ impl Partition {
         let place = (self.end, self.epoch);
         let stamped = Stamped::new(&self.config, batch, place, now.wall, latest);
         Ok(Verdict::Append(stamped))
+    }
+
+    /// Recognises the retry of a batch that is too old to be remembered.
+    ///
+    /// Java limits its requests in flight per connection, not per partition. It sends new batches
+    /// to a new leader while the previous leader has not answered, and retries those afterwards.
+    /// Only a replicated partition can conclude that it has them: there no batch overtakes an
+    /// earlier one, even if the producer is new to the partition.
+    #[cold]
+    fn unless_duplicate(&self, error: LogError, claim: &Claim) -> LogError {
+        let LogError::OutOfOrderSequence { expected, found } = error else {
+            return error;
+        };
+        let applies = self.set().is_some() && !is_planted("an old retry is out of order");
+        match self.producers.appended_below(claim).filter(|_| applies) {
+            None => error,
+            Some(end) if end <= self.high_watermark => {
+                LogError::DuplicateSequence { expected, found }
+            }
+            // The answer counts as an acknowledgement, so the producer must retry until then.
+            Some(_) => LogError::TimedOut,
+        }
     }
 
     /// Only coordinators write control batches, each of which ends a transaction.

@@ -191,6 +191,18 @@ impl Producers {
         producer.batches().iter().find(same).copied()
     }
 
+    /// If the batch's sequences precede those of all remembered batches of its producer, returns
+    /// the offset below which it must have been appended.
+    pub fn appended_below(&self, claim: &Claim) -> Option<Offset> {
+        let producer = &self.list[self.find(claim.id).ok()?];
+        let oldest = producer.batches().first()?;
+        // Sequences wrap from `i32::MAX` to 0, and each of them took an offset.
+        let distance = oldest.base_sequence.wrapping_sub(claim.base_sequence) & i32::MAX;
+        let possible = i64::from(claim.count)..=oldest.base_offset.0.min((i32::MAX / 2).into());
+        let precedes = producer.epoch == claim.epoch && possible.contains(&distance.into());
+        precedes.then_some(oldest.base_offset)
+    }
+
     /// Whether a batch that is no repetition may follow.
     pub fn check(
         &self,

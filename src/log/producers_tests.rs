@@ -211,3 +211,29 @@ fn producers_that_only_ended_transactions_are_bounded_too_and_are_forgotten_firs
     let left: Vec<i64> = producers.iter().map(|producer| producer.id).collect();
     assert_eq!(left, [writer.id]);
 }
+
+#[test]
+fn only_a_batch_that_can_lie_before_the_remembered_ones_counts_as_appended() {
+    let mut world = World::default();
+    // The remembered batches begin at offset 20, where the sequence has wrapped to 0.
+    let first = i32::MAX - 19;
+    for n in 0..7 {
+        let batch = claim(0, sequence_after(first, n * 10), 10);
+        world.write(batch).expect("it is in order");
+    }
+
+    for (batch, expected) in [
+        (claim(0, first, 10), Some(Offset(20))),
+        (claim(0, first + 10, 10), Some(Offset(20))),
+        (claim(0, first + 10, 11), None),
+        (claim(0, first - 1, 1), None),
+        (claim(0, 60, 10), None),
+        (claim(1, first, 10), None),
+    ] {
+        assert_eq!(
+            world.producers.appended_below(&batch),
+            expected,
+            "{batch:?}"
+        );
+    }
+}

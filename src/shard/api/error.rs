@@ -110,7 +110,8 @@ impl From<LogError> for ApiError {
             LogError::MalformedRecord { record } => {
                 refused_record(record, "is missing, beyond the batch's count, or malformed")
             }
-            LogError::OutOfOrderSequence { expected, found } => Self::new(
+            LogError::OutOfOrderSequence { expected, found }
+            | LogError::DuplicateSequence { expected, found } => Self::new(
                 Code::OutOfOrderSequenceNumber,
                 format!("sequence number {found} instead of {expected}"),
             ),

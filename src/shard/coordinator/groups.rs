@@ -201,6 +201,7 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::NotConverted
         | LogError::MalformedRecord { .. }
         | LogError::OutOfOrderSequence { .. }
+        | LogError::DuplicateSequence { .. }
         | LogError::EarlierBatchMissing
         | LogError::NotVerified
         | LogError::OffsetOutOfRange { .. }

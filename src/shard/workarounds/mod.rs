@@ -27,6 +27,10 @@ pub enum Workaround {
     /// so it would write its next request to a closed connection, lose it and pause for 250 ms.
     /// After a reset the write fails, and it reconnects at once.
     ResetOnClose,
+    /// The retry of a batch that is older than the remembered ones gets DUPLICATE_SEQUENCE_NUMBER,
+    /// which Java takes for success. After OUT_OF_ORDER_SEQUENCE_NUMBER it would retry the batch
+    /// until it expires. A client that reuses sequences would lose records by this answer.
+    ConfirmOldRetry,
 }
 
 impl Workaround {
@@ -37,6 +41,7 @@ impl Workaround {
             Self::Disconnect | Self::DelayLeaders => may_be_rdkafka,
             Self::OmitItselfIfLeftOut => !may_be_rdkafka,
             Self::ResetOnClose => matches!(library, Library::Franz { .. }),
+            Self::ConfirmOldRetry => library == Library::Java,
         }
     }
 }

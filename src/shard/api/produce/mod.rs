@@ -24,6 +24,7 @@ use crate::shard::message::{
     AckWait, Message, Place, ProducePart, RequestContext, Shares, TransactionOf, Verification,
 };
 use crate::shard::timers::Token;
+use crate::shard::workarounds::Workaround;
 use crate::wire::batch::{CheckedBatch, Codec, check_produced};
 use crate::wire::messages::produce_request::PartitionProduceData;
 use crate::wire::messages::produce_response::{
@@ -240,10 +241,18 @@ impl Shard {
         };
         let mut made = 0;
         let knows_abortable = call.context.to.version >= ABORTABLE_SINCE;
+        let (connections, id) = (&self.clients.connections, call.context.connection);
+        let to_api_error = |error| match error {
+            LogError::DuplicateSequence { .. }
+                if connections.needs(id, Workaround::ConfirmOldRetry) =>
+            {
+                ApiError::code_only(ErrorCode::DuplicateSequenceNumber)
+            }
+            error => ApiError::from(error).known_to(knows_abortable),
+        };
         for (place, outcome) in parts {
             let part = &mut call.parts[place.0 as usize];
-            let outcome = outcome.map_err(|error| ApiError::from(error).known_to(knows_abortable));
-            part.outcome = Some(outcome);
+            part.outcome = Some(outcome.map_err(to_api_error));
             made += std::mem::take(&mut part.made);
         }
         call.missing -= 1;

@@ -2,18 +2,34 @@
 
 use super::planted::{code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
-use super::{Cluster, NODES, Reply};
+use super::{Cluster, End, NODES, Reply};
 use crate::base::{ByteCount, ShardId, Span};
 use crate::runtime::sim::DiskFaults;
-use crate::shard::tests::{creation, produce_of};
+use crate::shard::tests::{creation, produce_of, text};
 use crate::wire::ErrorCode;
 use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::ProduceRequest;
+use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
 
 const FINE: ErrorCode = ErrorCode::None;
 const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
+/// The request with which the Java client opens a connection.
+pub fn java_versions() -> ApiVersionsRequest {
+    ApiVersionsRequest::default()
+        .with_client_software_name(text("apache-kafka-java"))
+        .with_client_software_version(text("4.4.0"))
+}
+
 impl Cluster {
+    fn connect_as_java(&mut self, node: usize) -> End {
+        let end = (node, self.net.world(node).connect().expect("it listens"));
+        let asked = self.ask_on(end, &java_versions(), 3);
+        self.until("the node answers", |cluster| {
+            matches!(cluster.reply::<ApiVersionsRequest>(asked), Reply::Came(_))
+        });
+        end
+    }
+
     /// Sends all requests on one connection before it reads a response. Returns the error codes.
     pub fn pipeline<const N: usize>(
         &mut self,
@@ -21,6 +37,14 @@ impl Cluster {
         requests: [ProduceRequest; N],
     ) -> [ErrorCode; N] {
         let end = (node, self.net.world(node).connect().expect("it listens"));
+        self.pipeline_on(end, requests)
+    }
+
+    fn pipeline_on<const N: usize>(
+        &mut self,
+        end: End,
+        requests: [ProduceRequest; N],
+    ) -> [ErrorCode; N] {
         let asked = requests.map(|request| self.ask_on(end, &request, 9));
         asked.map(|asked| {
             let mut code = None;
@@ -61,6 +85,25 @@ fn a_gap_that_the_producer_does_not_fill_is_out_of_order() {
 
     let out_of_order = ErrorCode::OutOfOrderSequenceNumber;
     assert_eq!(codes, [FINE, NOT_LEADER, out_of_order, FINE]);
+}
+
+#[test]
+fn javas_retry_of_a_batch_before_the_last_five_is_confirmed_once_it_is_committed() {
+    let (mut cluster, leader) = with_topic(4_604);
+    cluster.pass(Span::millis(400));
+    let java = cluster.connect_as_java(leader);
+
+    let uncommitted = cluster.pipeline_on(java, [0, 1, 2, 3, 4, 5, 0].map(numbered));
+    let committed = cluster.pipeline_on(java, [0, 1, 7].map(numbered));
+    let of_another_client = cluster.pipeline(leader, [numbered(0)]);
+
+    assert_eq!(uncommitted[6], ErrorCode::RequestTimedOut);
+    assert_eq!(
+        committed,
+        [ErrorCode::DuplicateSequenceNumber, FINE, NOT_LEADER]
+    );
+    assert_eq!(of_another_client, [ErrorCode::OutOfOrderSequenceNumber]);
+    cluster.check_everywhere(&["0", "1", "2", "3", "4", "5"]);
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub struct Record {
     pub producer: usize,
     /// The index in `Ledger::transactions`.
     pub transaction: Option<usize>,
-    /// The offset at which it was acknowledged.
+    /// The offset at which it was acknowledged, or the lowest possible one if it was not told.
     pub acknowledged: Option<i64>,
 }
 

@@ -9,6 +9,8 @@ use super::sim::Sim;
 use crate::base::{Seldom, Span};
 use crate::wire::messages::InitProducerIdRequest;
 
+pub const OUT_OF_ORDER: &str = "a correct producer got OUT_OF_ORDER_SEQUENCE_NUMBER";
+
 /// The application blocks while this many batches of a partition are not acknowledged.
 const QUEUED_MAX: usize = 8;
 /// Every partition gets a record this often, which the check of the status relies on.
@@ -41,7 +43,7 @@ impl Producer {
 
     /// It writes to this partition, too.
     pub fn assign(&mut self, sim: &mut Sim, partition: PartitionId) {
-        self.senders.push(Sender::new(sim, partition));
+        self.senders.push(Sender::new(sim, partition, self.number));
     }
 
     pub fn send_huge_batch(&mut self, sim: &mut Sim) {
@@ -80,10 +82,7 @@ impl Producer {
             let name = sim.ledger.name(sender.partition);
             if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
                 let detail = format!("producer {} on {name}", self.number);
-                sim.violate(
-                    "a correct producer got OUT_OF_ORDER_SEQUENCE_NUMBER",
-                    detail,
-                );
+                sim.violate(OUT_OF_ORDER, detail);
                 needs_epoch = true;
             } else {
                 sim.tally.hit("producer: retriable error");

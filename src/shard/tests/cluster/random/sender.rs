@@ -1,20 +1,29 @@
 //! The batches of one idempotent producer for one partition, sent as Java's and librdkafka's
-//! producers send them: up to five requests in flight, and after an error all again in order.
+//! producers send them.
+//!
+//! librdkafka has up to five requests of a partition in flight. After an error it waits for their
+//! responses, and sends all again in order. Java has up to five on each connection, so it sends new
+//! batches to a new leader while the previous one has not answered. It retries a batch only when
+//! all earlier ones are acknowledged.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Arguments;
 
+use kafka_protocol::protocol::Request;
+
+use super::super::sequences::java_versions;
 use super::super::{Asked, End, Reply};
 use super::ledger::{PartitionId, Record, RecordId, batch_of};
 use super::sim::{Leader, Sim};
 use crate::base::{Span, Ticks};
 use crate::shard::tests::{produce_of, text};
 use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::{ProduceRequest, TransactionalId};
+use crate::wire::messages::{ApiVersionsRequest, ProduceRequest, TransactionalId};
 
 const IN_FLIGHT_MAX: usize = 5;
 const REQUEST_TIMEOUT: Span = Span::seconds(3);
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
+const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
 /// The producer on whose behalf batches are sent.
 #[derive(Clone, Copy, Debug)]
@@ -30,31 +39,43 @@ struct Batch {
     sequence: i32,
     /// Each with the size of its value.
     records: Vec<(RecordId, usize)>,
+    was_sent: bool,
+}
+
+#[derive(Clone, Copy)]
+struct InFlight {
+    asked: Asked,
+    /// Of the batch. None: the request is the ApiVersions with which Java opens a connection.
+    sequence: Option<i32>,
+    deadline: Ticks,
 }
 
 pub struct Sender {
     pub partition: PartitionId,
+    is_java: bool,
     leader: Leader,
+    /// The connection for the next request. Java may have requests in flight on earlier ones.
     connection: Option<End>,
     /// Not acknowledged yet, oldest first.
     batches: VecDeque<Batch>,
-    /// Requests with the sequence of their batch, and their deadline.
-    in_flight: VecDeque<(Asked, i32, Ticks)>,
-    /// A request has failed: nothing is sent until the others are answered.
-    is_draining: bool,
+    in_flight: Vec<InFlight>,
+    /// A request has failed, so the leader is looked up again.
+    has_failed: bool,
     next_sequence: i32,
     pub acknowledged: usize,
 }
 
 impl Sender {
-    pub fn new(sim: &mut Sim, partition: PartitionId) -> Self {
+    /// Producers with an odd number behave as Java's.
+    pub fn new(sim: &mut Sim, partition: PartitionId, producer: usize) -> Self {
         Self {
             partition,
+            is_java: producer % 2 == 1,
             leader: Leader::new(sim),
             connection: None,
             batches: VecDeque::new(),
-            in_flight: VecDeque::new(),
-            is_draining: false,
+            in_flight: Vec::new(),
+            has_failed: false,
             next_sequence: 0,
             acknowledged: 0,
         }
@@ -80,6 +101,7 @@ impl Sender {
         self.batches.push_back(Batch {
             sequence: self.next_sequence,
             records: records.collect(),
+            was_sent: false,
         });
         self.next_sequence += sizes.len() as i32;
         let all = std::iter::repeat_n(record, sizes.len());
@@ -88,7 +110,9 @@ impl Sender {
 
     /// The producer has a new epoch: what is not acknowledged is numbered from 0 again.
     pub fn restart_sequence(&mut self, sim: &mut Sim) {
-        self.disconnect(sim);
+        while let Some(request) = self.in_flight.first() {
+            self.disconnect(sim, request.asked.end);
+        }
         self.next_sequence = 0;
         for batch in &mut self.batches {
             batch.sequence = self.next_sequence;
@@ -102,27 +126,45 @@ impl Sender {
         self.restart_sequence(sim);
     }
 
-    fn disconnect(&mut self, sim: &mut Sim) {
-        if self.in_flight.drain(..).count() > 0
-            && let Some(connection) = self.connection.take()
-        {
-            sim.cluster.hang_up(connection);
-        }
+    fn disconnect(&mut self, sim: &mut Sim, connection: End) {
+        self.in_flight.retain(|it| it.asked.end != connection);
+        self.connection.take_if(|it| *it == connection);
+        sim.cluster.hang_up(connection);
     }
 
     /// Reads responses and sends what may be sent. Returns an error code that a response had.
     pub fn step(&mut self, sim: &mut Sim, identity: Identity<'_>) -> Option<i16> {
-        while let Some((asked, sequence, deadline)) = self.in_flight.front().copied() {
-            let response = match sim.cluster.reply::<ProduceRequest>(asked) {
-                Reply::Came(response) => response,
-                Reply::Pending if sim.now() < deadline => break,
-                Reply::Pending | Reply::Lost => {
-                    self.disconnect(sim);
-                    self.is_draining = true;
-                    break;
-                }
+        if self.is_java && self.has_in_flight() {
+            self.leader.refresh(sim, self.partition);
+            while !self.has_failed && self.send_next(sim, identity).is_some() {}
+        }
+        let connections: BTreeSet<End> = self.in_flight.iter().map(|it| it.asked.end).collect();
+        for connection in connections {
+            if let Some(code) = self.receive(sim, identity, connection) {
+                self.has_failed = true;
+                return Some(code);
+            }
+        }
+        if self.has_failed && (self.is_java || self.in_flight.is_empty()) {
+            self.has_failed = false;
+            self.leader.node = None;
+        }
+        while !self.has_failed && self.send_next(sim, identity).is_some() {}
+        None
+    }
+
+    /// Reads the responses of one connection, up to the first with an error code.
+    fn receive(&mut self, sim: &mut Sim, identity: Identity<'_>, connection: End) -> Option<i16> {
+        loop {
+            let place = self
+                .in_flight
+                .iter()
+                .position(|it| it.asked.end == connection)?;
+            let Some(sequence) = self.in_flight[place].sequence else {
+                self.take_response::<ApiVersionsRequest>(sim, place)?;
+                continue;
             };
-            self.in_flight.pop_front();
+            let response = self.take_response::<ProduceRequest>(sim, place)?;
             let result = &response.responses[0].partition_responses[0];
             let (code, offset) = (result.error_code, result.base_offset);
             self.trace(
@@ -131,17 +173,32 @@ impl Sender {
                 sequence,
                 format_args!("error {code}, offset {offset}"),
             );
-            if result.error_code != 0 {
-                self.is_draining = true;
-                return Some(result.error_code);
+            match code {
+                0 => self.on_acknowledged(sim, sequence, Some(offset)),
+                DUPLICATE_SEQUENCE_NUMBER if self.is_java => {
+                    sim.tally.hit("producer: old retry confirmed");
+                    self.on_acknowledged(sim, sequence, None);
+                }
+                _ => return Some(code),
             }
-            self.on_acknowledged(sim, sequence, result.base_offset);
         }
-        if self.is_draining && self.in_flight.is_empty() {
-            self.is_draining = false;
-            self.leader.node = None;
+    }
+
+    fn take_response<R: Request>(&mut self, sim: &mut Sim, place: usize) -> Option<R::Response> {
+        let InFlight {
+            asked, deadline, ..
+        } = self.in_flight[place];
+        match sim.cluster.reply::<R>(asked) {
+            Reply::Came(response) => {
+                self.in_flight.remove(place);
+                return Some(response);
+            }
+            Reply::Pending if sim.now() < deadline => {}
+            Reply::Pending | Reply::Lost => {
+                self.disconnect(sim, asked.end);
+                self.has_failed = true;
+            }
         }
-        while !self.is_draining && self.send_next(sim, identity).is_some() {}
         None
     }
 
@@ -156,34 +213,79 @@ impl Sender {
         );
     }
 
-    fn on_acknowledged(&mut self, sim: &mut Sim, sequence: i32, base_offset: i64) {
-        let place = self.batches.iter().position(|it| it.sequence == sequence);
-        let batch = place.and_then(|place| self.batches.get(place));
-        for (offset, (record, _)) in (base_offset..).zip(batch.iter().flat_map(|it| &it.records)) {
+    fn on_acknowledged(&mut self, sim: &mut Sim, sequence: i32, base_offset: Option<i64>) {
+        let Some(place) = self.batches.iter().position(|it| it.sequence == sequence) else {
+            return;
+        };
+        for (offset, (record, _)) in (base_offset.unwrap_or(0)..).zip(&self.batches[place].records)
+        {
             sim.ledger.records[*record].acknowledged = Some(offset);
-            sim.observe(self.partition, offset, *record);
+            if base_offset.is_some() {
+                sim.observe(self.partition, offset, *record);
+            }
             sim.check_flushed(self.partition, offset, *record);
         }
-        // A batch behind one that has failed is sent again with it, and recognised as a duplicate.
-        if place == Some(0) {
-            self.batches.pop_front();
+        // librdkafka sends a batch again that is behind a failed one.
+        if place == 0 || self.is_java {
+            self.batches.remove(place);
             self.acknowledged += 1;
         }
     }
 
-    fn send_next(&mut self, sim: &mut Sim, identity: Identity<'_>) -> Option<()> {
-        let place = self.in_flight.len();
-        let batch = self.batches.get(place).filter(|_| place < IN_FLIGHT_MAX)?;
+    /// Returns the connection to the leader.
+    fn connect(&mut self, sim: &mut Sim) -> Option<End> {
         let node = self.leader.find(sim, self.partition)?;
+        let mut busy = self.in_flight.iter().map(|it| it.asked.end);
         if let Some(old) = self.connection.take_if(|it| it.0 != node) {
-            sim.cluster.hang_up(old);
+            if busy.clone().any(|it| it == old) {
+                sim.tally.hit("producer: requests in flight to two leaders");
+            } else {
+                sim.cluster.hang_up(old);
+            }
         }
+        self.connection = self.connection.or_else(|| busy.find(|it| it.0 == node));
         if self.connection.is_none() {
             let socket = sim.cluster.net.world(node).connect();
-            self.connection = socket.map(|socket| (node, socket));
-            self.is_draining = socket.is_none();
+            self.has_failed = socket.is_none();
+            self.connection = Some((node, socket?));
+            if self.is_java {
+                let asked = sim.cluster.ask_on((node, socket?), &java_versions(), 3);
+                self.await_response(sim, asked, None);
+            }
         }
-        let connection = self.connection?;
+        self.connection
+    }
+
+    fn await_response(&mut self, sim: &Sim, asked: Asked, sequence: Option<i32>) {
+        let deadline = sim.now() + REQUEST_TIMEOUT;
+        self.in_flight.push(InFlight {
+            asked,
+            sequence,
+            deadline,
+        });
+    }
+
+    fn send_next(&mut self, sim: &mut Sim, identity: Identity<'_>) -> Option<()> {
+        let waits = |batch: &Batch| {
+            self.in_flight
+                .iter()
+                .all(|it| it.sequence != Some(batch.sequence))
+        };
+        let place = self.batches.iter().position(waits)?;
+        if self.is_java && self.batches[place].was_sent && place > 0 {
+            return None;
+        }
+        let connection = self.connect(sim)?;
+        let in_flight = self
+            .in_flight
+            .iter()
+            .filter(|it| it.asked.end == connection)
+            .count();
+        if in_flight == IN_FLIGHT_MAX {
+            return None;
+        }
+        self.batches[place].was_sent = true;
+        let batch = &self.batches[place];
         let mut builder = BatchBuilder::new().producer(identity.id, identity.epoch, batch.sequence);
         if identity.transactional_id.is_some() {
             builder = builder.transactional();
@@ -200,9 +302,8 @@ impl Sender {
         }
         let asked = sim.cluster.ask_on(connection, &request, identity.version);
         self.trace(sim, identity, batch.sequence, format_args!("sent"));
-        let deadline = sim.now() + REQUEST_TIMEOUT;
-        self.in_flight.push_back((asked, batch.sequence, deadline));
-        if self.in_flight.len() == IN_FLIGHT_MAX {
+        self.await_response(sim, asked, Some(batch.sequence));
+        if in_flight + 1 == IN_FLIGHT_MAX {
             sim.tally.hit("producer: five requests in flight");
         }
         Some(())

@@ -239,6 +239,14 @@ impl Leader {
         }
     }
 
+    /// Takes the newest leader, as from a Metadata response that another partition has caused.
+    pub fn refresh(&mut self, sim: &Sim, id: PartitionId) {
+        let newest = sim.place(id).and_then(|it| sim.metadata.leader_of(it));
+        if let Some((node, epoch)) = newest.filter(|(_, epoch)| epoch.0 > self.epoch) {
+            (self.node, self.epoch) = (Some(node.0.into()), epoch.0);
+        }
+    }
+
     /// Returns the leader if it is known, and otherwise asks any node for it.
     pub fn find(&mut self, sim: &mut Sim, id: PartitionId) -> Option<usize> {
         if self.node.is_some() {
@@ -257,10 +265,10 @@ impl Leader {
         let mut partitions = topic.partitions.iter();
         let partition = partitions.find(|it| it.partition_index == id.index)?;
         let mut brokers = response.brokers.iter();
-        let broker = brokers.find(|it| it.node_id == partition.leader_id)?;
+        let broker = brokers.find(|it| it.node_id == partition.leader_id);
         if partition.leader_epoch >= self.epoch {
             self.epoch = partition.leader_epoch;
-            self.node = Some(node_of(&broker.host));
+            self.node = broker.map(|it| node_of(&it.host));
         }
         self.node
     }

@@ -212,7 +212,7 @@ impl Transactor {
     fn queue_batches(&mut self, sim: &mut Sim) {
         for partition in self.partitions.clone() {
             if self.senders.iter().all(|it| it.partition != partition) {
-                self.senders.push(Sender::new(sim, partition));
+                self.senders.push(Sender::new(sim, partition, self.number));
             }
             let mut senders = self.senders.iter_mut();
             let sender = senders.find(|it| it.partition == partition);
