@@ -428,14 +428,17 @@ impl Shard {
     ) -> Result<PartitionPlace, ApiError> {
         if any_replica {
             let place = self.find_partition(topic, index)?;
-            let set = place.set.and_then(|set| self.metadata.known()?.set(set));
-            // A node that came back with too few shards is in the set without having a replica.
-            let has_shard = self.config.shards.contains(&place.shard);
-            if has_shard && set.is_some_and(|set| set.nodes.contains(&self.config.node)) {
+            if place.set.is_some() && self.has_replica(place) {
                 return Ok(place);
             }
         }
         self.led_partition(topic, index)
+    }
+
+    /// True if this node stores the partition. A node that came back with too few shards is in
+    /// replica sets without storing their partitions.
+    fn has_replica(&self, place: PartitionPlace) -> bool {
+        self.metadata.holds(place) && self.config.shards.contains(&place.shard)
     }
 
     /// A brief call has ended: resumes connections if there is room for more.

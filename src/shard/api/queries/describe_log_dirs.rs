@@ -66,7 +66,7 @@ impl Shard {
     fn local_replica(&self, name: &TopicName, index: i32) -> Option<PartitionPlace> {
         let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
         let place = known.partition(name, u32::try_from(index).ok()?)?;
-        known.holds(self.config.node, place).then_some(place)
+        self.has_replica(place).then_some(place)
     }
 
     /// Returns true for a local replica without a leader. The response has its log end offset, so
