@@ -57,6 +57,14 @@ impl Journal {
         settled.map(|(extent, _)| extent)
     }
 
+    /// Returns the end of the last part of `stream` whose segment a restart does not replay.
+    pub(crate) fn settled_end(&self, stream: StreamId) -> Index {
+        let replay_from = self.writer.replay_from();
+        let stream = self.writer.book.streams.get(stream);
+        let last = stream.and_then(|it| it.parts.iter().rfind(|part| part.segment < replay_from));
+        last.map_or(Index(0), |part| part.end)
+    }
+
     /// When the entry of `stream` at `from` came, or the next one there is.
     pub fn arrival(&self, stream: StreamId, from: Index) -> Option<Arrival> {
         let book = &self.writer.book;

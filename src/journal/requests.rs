@@ -69,6 +69,9 @@ pub trait Replay {
     /// The payload of this entry does not match its checksum. Only some segments are checked when
     /// the journal opens.
     fn damaged(&mut self, _lost: LostRange) {}
+    /// The entry that ends at `end` is a hole, or has replaced an earlier one. Only the segments
+    /// that a restart replays are reported, but also their rows before the stream's checkpoint.
+    fn rewritten(&mut self, _stream: StreamId, _end: Index) {}
     /// `done` of `all` steps of equal weight are done: for people waiting for the start.
     fn progress(&mut self, _done: u32, _all: u32) {}
 }

@@ -7,7 +7,8 @@
 //! What stays besides the newest records:
 //!
 //! - Tombstones, until `delete.retention.ms` after the round that met them first, and while a
-//!   replica may lack them: it would bring back what they delete.
+//!   replica may lack them: it would bring back what they delete. The round that removes a value
+//!   never drops its tombstone.
 //! - The marker of a transaction, for as long as a batch of that is left, and then as a tombstone.
 //! - The last batch of each producer, for its sequence numbers, and the last of all, so that
 //!   readers get to the end; without records, if it has lost them.
@@ -325,11 +326,12 @@ impl Round {
             self.open.insert(header.producer_id);
         }
         let is_aborted = self.is_aborted(&header);
-        let is_due = self.is_due(&header) || is_planted("tombstone dropped early");
+        // An earlier round must have removed what a tombstone deletes. If this round's output is
+        // damaged before its checkpoint, recovery takes the batches as they were before.
+        let is_applied = Offset::from(slice.head.end()) <= self.task.from;
+        let goes = self.is_due(&header) && is_applied || is_planted("tombstone dropped early");
         let stays = |record: &RecordView<'_>| {
             let is_newest = |key| self.keys.is_newest(key, record.offset);
-            // What it deletes is gone with it: it is known of all keys below.
-            let goes = is_due && Offset(record.offset) < self.learned;
             let has_value = record.has_value || !goes;
             !is_aborted && has_value && record.key.is_some_and(is_newest)
         };

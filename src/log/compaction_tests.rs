@@ -1,5 +1,7 @@
 //! Compacted partitions over a journal: what stays, what goes, and what readers get.
 
+#[path = "compaction_repair_tests.rs"]
+mod repair;
 #[path = "compaction_search_tests.rs"]
 mod search;
 

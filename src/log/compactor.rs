@@ -169,6 +169,12 @@ impl Compactor {
         }
     }
 
+    /// Returns the partition that is being compacted.
+    #[cfg(test)]
+    pub(crate) fn current(&self) -> Option<StreamId> {
+        self.under_way.as_ref().map(|it| it.reads.stream)
+    }
+
     /// The segment that was ended last may not be compacted yet.
     fn is_settling(&self, journal: &Journal, now: Ticks) -> bool {
         let ended = self.ended.filter(|ended| now < ended.until);

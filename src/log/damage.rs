@@ -63,6 +63,10 @@ pub(super) struct Damage {
     lacking: BTreeSet<((StreamId, Offset), NodeId)>,
     /// Where the stored records end in each partition with a lost tail.
     pub lost_tails: BTreeMap<StreamId, Offset>,
+    /// Replicas that lacked a piece during a resync of the partition.
+    pub failed_sources: BTreeSet<(StreamId, NodeId)>,
+    /// For each partition, the offset below which records may have been rewritten before the start.
+    pub rewritten_at_start: BTreeMap<StreamId, Offset>,
     /// See `rebuild`.
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
 }
@@ -89,7 +93,14 @@ impl From<LostRange> for DamagedRange {
 }
 
 impl Damage {
-    fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = &DamagedRange> {
+    pub fn note_rewritten(&mut self, stream: StreamId, end: Offset) {
+        if self.is_tracked && end > Offset(0) {
+            let known = self.rewritten_at_start.entry(stream).or_default();
+            *known = end.max(*known);
+        }
+    }
+
+    pub fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = &DamagedRange> {
         let all = (stream, Offset(i64::MIN))..=(stream, Offset(i64::MAX));
         self.ranges.range(all).map(|(_, range)| range)
     }
@@ -210,6 +221,10 @@ impl Partitions {
                 });
             }
         }
+        for stream in self.slots.iter().flatten().map(|it| it.stream) {
+            self.damage
+                .note_rewritten(stream, journal.settled_end(stream).into());
+        }
         // The journal is asked, because a lost tail may be older than this start.
         let tails = self.slots.iter().flatten().filter_map(|partition| {
             let stored = Offset::from(journal.stored_end(partition.stream)?);
@@ -246,6 +261,7 @@ impl Partitions {
         let mut streams: Vec<StreamId> = all.chain(damage.rebuilds.keys()).copied().collect();
         streams.sort_unstable();
         streams.dedup();
+        (damage.failed_sources).retain(|(stream, _)| streams.binary_search(stream).is_ok());
         streams
     }
 
@@ -330,7 +346,7 @@ impl Partitions {
         self.damage.remove(stream, from, until);
     }
 
-    /// Abandons the partition's resync, whose source does not answer. The next attempt plans
+    /// Abandons the partition's resync, which its source cannot complete. The next attempt plans
     /// another.
     pub fn abandon_resync(&mut self, stream: StreamId) {
         self.damage.ranges.retain(|(own, _), range| {

@@ -28,8 +28,12 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 pub(super) struct Compacted {
     /// Records from here on have been in no round.
     pub until: Offset,
-    /// Its end was cut since: what a round under way has learned may be gone.
-    pub is_cut: bool,
+    /// Records were truncated or repaired since the last round began, so that round has not seen
+    /// the log as it is now.
+    pub is_changed: bool,
+    /// A resync from a replica that has compacted less is unfinished. The log may have values from
+    /// there without their tombstones.
+    pub is_mixed: bool,
     /// See `Partitions::forgotten`.
     pub forgotten: Offset,
 }
@@ -84,16 +88,14 @@ impl Partitions {
     /// A round has ended. The next start is to know, or it would begin with the same again.
     pub fn end_round(&mut self, journal: &mut Journal, round: &Round) {
         let stream = round.task.stream;
-        if let Some(compacted) = self.compacted.get_mut(&stream)
-            && !std::mem::take(&mut compacted.is_cut)
-        {
+        if let Some(compacted) = self.compacted.get_mut(&stream).filter(|it| !it.is_changed) {
             compacted.until = round.learned;
-        }
-        let partition = self.find_mut(stream);
-        if let Some(known) = partition.and_then(|it| it.transactions.as_mut()) {
-            known
-                .aborted
-                .retain(|one| !round.forgotten.contains(&one.last));
+            let partition = self.find_mut(stream);
+            if let Some(known) = partition.and_then(|it| it.transactions.as_mut()) {
+                known
+                    .aborted
+                    .retain(|one| !round.forgotten.contains(&one.last));
+            }
         }
         journal.save_state(stream, self);
     }
@@ -212,26 +214,26 @@ impl Partitions {
             last_batches: last_batches.collect::<HashSet<Offset>>(),
             recent_batches: recent_batches.map(|it| it.base_offset).collect(),
         };
-        if let Some(compacted) = self.compacted.get_mut(&stream).filter(|_| task.may_forget) {
-            compacted.forgotten = task.until;
+        let compacted = self.compacted.get_mut(&stream)?;
+        compacted.is_changed = false;
+        if task.may_forget {
+            compacted.forgotten = compacted.forgotten.max(task.until);
         }
         Some(task)
     }
 
     /// Of keys that were deleted below this offset, nothing may be left here. A replica that lacks
     /// records from before it needs the whole partition anew: it may have such a key, and would
-    /// never hear of its deletion. After a start only that is known which can not be so.
+    /// never hear of its deletion. For the time before the start, only an upper bound is known.
     pub fn forgotten(&self, journal: &Journal, stream: StreamId) -> Offset {
         let (Some(compacted), Some(partition)) = (self.compacted.get(&stream), self.find(stream))
         else {
             return Offset(0);
         };
-        // Damage stops compaction now, but earlier rounds may have gone past it.
-        let extents = journal.extents(stream);
-        let settled = extents.take_while(|it| it.1 != Reach::Later).last();
-        let settled = settled.map_or(Offset(0), |(extent, _)| extent.end.into());
-        // The output of the last rounds may be in segments that are not settled yet.
-        let before_start = partition.found.min(settled.max(compacted.until));
+        let settled = Offset::from(journal.settled_end(stream));
+        let rewritten = self.damage.rewritten_at_start.get(&stream).copied();
+        let rewritten = rewritten.unwrap_or_default().max(compacted.until);
+        let before_start = partition.found.min(settled.max(rewritten));
         compacted.forgotten.max(before_start)
     }
 

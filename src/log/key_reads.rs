@@ -13,7 +13,7 @@ pub const COMPACTION_READ: ReadToken = PASSING;
 
 #[derive(Debug)]
 pub(super) struct KeyReads {
-    stream: StreamId,
+    pub stream: StreamId,
     /// Where the next one begins, and where the last one ends.
     from: Offset,
     until: Offset,

@@ -48,6 +48,7 @@ impl Replay for Partitions {
             Some(until) => {
                 let compacted = Compacted {
                     until,
+                    is_mixed: until == Offset(0),
                     ..Compacted::default()
                 };
                 self.compacted.insert(stream, compacted);
@@ -82,6 +83,10 @@ impl Replay for Partitions {
 
     fn damaged(&mut self, lost: LostRange) {
         self.damage.note(lost);
+    }
+
+    fn rewritten(&mut self, stream: StreamId, end: Index) {
+        self.damage.note_rewritten(stream, end.into());
     }
 
     fn trimmed(&mut self, stream: StreamId, first: Index) {
@@ -144,7 +149,8 @@ impl Partitions {
         }
         if let Some(compacted) = self.compacted.get_mut(&stream) {
             compacted.until = compacted.until.min(end);
-            compacted.is_cut = true;
+            compacted.forgotten = compacted.forgotten.min(end);
+            compacted.is_changed = true;
         }
         self.damage.remove(stream, end, Offset(i64::MAX));
         let rebuild = self.damage.rebuilds.get_mut(&stream);
@@ -212,9 +218,11 @@ impl Snapshots for Partitions {
             return snapshot::encode_compacted(Offset(!state.end.0), out);
         }
         snapshot::encode(partition, out);
-        let compacted = self.compacted.get(&stream);
-        if let Some(compacted) = compacted.filter(|it| it.until > Offset(0)) {
-            snapshot::encode_compacted(compacted.until, out);
+        match self.compacted.get(&stream) {
+            // Older versions write no 0, and read it as a partition that was never compacted.
+            Some(it) if it.is_mixed => snapshot::encode_compacted(Offset(0), out),
+            Some(it) if it.until > Offset(0) => snapshot::encode_compacted(it.until, out),
+            _ => {}
         }
     }
 }

@@ -4,7 +4,7 @@
 //! source may have dropped a tombstone whose older value is still here; or it may have a value
 //! whose tombstone was dropped here. So the intact records on that side of the damage are
 //! *resynced* first: replaced with the same source's version. The damaged range comes last, so that
-//! a restart in between finds it again.
+//! a restart in between finds it again. A resync that was interrupted is done again as a whole.
 
 use super::damage::{DamagedRange, RepairStatus};
 use super::offset::Offset;
@@ -67,15 +67,25 @@ impl Partitions {
     ) -> bool {
         let stream = copy.head.stream;
         let is_planned = range.resync.is_some_and(|it| it.source == source);
-        let partition = self.find(stream);
-        let Some(partition) = partition.filter(|_| !is_planned && range.row != Some(copy.head))
-        else {
+        let compacted = self.compacted.get(&stream).filter(|_| !range.is_intact());
+        let Some((partition, compacted)) = self.find(stream).zip(compacted) else {
             return false;
         };
         let (start, end) = (partition.log_start, partition.end);
         let own = self.compaction_state(journal, stream, &[]);
+        // The checkpoints of an incomplete partition have no room for the flag.
+        let is_mixed = (compacted.is_mixed
+            || self.damage.is_incomplete(stream) && own.forgotten > start)
+            && !is_planted("an interrupted resync is forgotten");
+        let ranges = if is_planned || !is_mixed && range.row == Some(copy.head) {
+            Vec::new()
+        } else if is_mixed {
+            vec![(start, range.first), (range.end, own.forgotten)]
+        } else {
+            resync_ranges((range.first, range.end), &own, theirs).collect()
+        };
         let mut is_needed = false;
-        for (from, until) in resync_ranges((range.first, range.end), &own, theirs) {
+        for (from, until) in ranges {
             let intact = DamagedRange {
                 first: from.max(start),
                 end: until.min(end),
@@ -98,7 +108,26 @@ impl Partitions {
             let is_intact = false;
             range.resync = Some(Resync { source, is_intact });
         }
+        // Other damaged ranges are left out of a resync, so it is complete only with the last one.
+        let is_other =
+            |it: &DamagedRange| it.first != range.first && it.status != RepairStatus::Gap;
+        let has_more = self.damage.ranges_of(stream).any(is_other);
+        if let Some(compacted) = self.compacted.get_mut(&stream) {
+            compacted.is_mixed =
+                has_more && (is_mixed || is_needed && theirs.until < own.forgotten);
+        }
         is_needed
+    }
+
+    /// Records that `source` lacks a piece of the partition's resync. Returns false if it has
+    /// failed before.
+    pub(crate) fn note_failed_source(&mut self, stream: StreamId, source: NodeId) -> bool {
+        self.damage.failed_sources.insert((stream, source))
+    }
+
+    /// True if the partition is repaired from `source` only when no other replica has a copy.
+    pub(crate) fn is_failed_source(&self, stream: StreamId, source: NodeId) -> bool {
+        self.damage.failed_sources.contains(&(stream, source))
     }
 
     /// Takes over the source's state for `from..until`, before its batches are stored there. The
@@ -114,6 +143,7 @@ impl Partitions {
         };
         // The copies may hold records that compaction had removed here.
         compacted.until = compacted.until.min(from);
+        compacted.is_changed |= !is_planted("a round ignores a repair");
         compacted.forgotten = compacted.forgotten.max(theirs.forgotten.min(until));
         let (Some(aborted), Ok(place)) = (&theirs.aborted, self.place(stream)) else {
             return;

@@ -9,7 +9,8 @@
 //! (producer i64, first offset i64), ended ones (the same, the marker's offset i64, commits u8),
 //! and aborted ones (producer i64, first and last offset i64).
 //!
-//! Of a compacted partition 8 bytes may follow: the first offset that was in no round.
+//! Of a compacted partition 8 bytes may follow: the first offset that was in no round, or 0 while
+//! a resync is unfinished.
 
 use super::epochs::Epochs;
 use super::offset::{LeaderEpoch, Offset};

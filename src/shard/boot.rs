@@ -275,6 +275,10 @@ impl Replay for Watched<'_> {
         self.partitions.lost(stream, end);
     }
 
+    fn rewritten(&mut self, stream: StreamId, end: Index) {
+        self.partitions.rewritten(stream, end);
+    }
+
     fn damaged(&mut self, lost: LostRange) {
         self.partitions.damaged(lost);
     }

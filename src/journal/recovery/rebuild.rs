@@ -228,6 +228,9 @@ impl<'a> Rebuild<'a> {
                 let (head, at) = (seen.row.head(), Position(u64::from(seen.at)));
                 replay.damaged(LostRange::of_payload(head, source.file.file, at));
             }
+            if seen.row.kind == Kind::Moved || seen.row.is_hole() {
+                replay.rewritten(seen.row.stream, seen.row.end());
+            }
             if self.saved.contains_key(&seen.row.stream) {
                 if self.is_newest(source, seen) {
                     let state = states.get(&seen.at).map(Vec::as_slice);

@@ -67,10 +67,14 @@ impl Repairer {
             is_incomplete: partitions.is_incomplete(stream),
         };
         let chosen = range.resync.map(|resync| resync.source);
-        let offers = round.offers.iter();
-        let offers = offers.filter(|(node, _)| chosen.is_none_or(|it| it == *node));
+        let has_failed = |node| partitions.is_failed_source(stream, node);
+        let mut offers: Vec<_> = round.offers.iter().collect();
+        offers.retain(|(node, _)| {
+            chosen.map_or(round.is_over() || !has_failed(*node), |it| it == *node)
+        });
+        offers.sort_by_key(|(node, _)| has_failed(*node));
         let mut row_only = None;
-        for (source, offer) in offers.clone() {
+        for (source, offer) in &offers {
             let mut copies = wanted.same_batches(offer);
             let good = copies.iter().take_while(|it| !it.head.is_gap_marker());
             let good = good.count();
@@ -90,11 +94,19 @@ impl Repairer {
             return true;
         }
         let partitions = &mut *context.partitions;
-        let useless_until = offers.map(|(_, offer)| wanted.useless_until(offer)).min();
+        let useless_until = offers
+            .iter()
+            .map(|(_, offer)| wanted.useless_until(offer))
+            .min();
         match (useless_until, row_only) {
-            // The source of a resync lacks these records, so they stay as they are here.
+            // The source of a resync lacks these records. They stay as they are here, once no other
+            // replica can do better.
             (Some(until), _) if range.is_intact() => {
-                partitions.note_readable(stream, (range.first, until));
+                if chosen.is_some_and(|source| partitions.note_failed_source(stream, source)) {
+                    partitions.abandon_resync(stream);
+                } else {
+                    partitions.note_readable(stream, (range.first, until));
+                }
             }
             _ if chosen.is_some() => partitions.abandon_resync(stream),
             // The batch is damaged there too, but its row is enough for the partition's state.

@@ -1,0 +1,67 @@
+//! Compaction of a log into which a repair or recovery puts earlier versions of batches.
+
+use super::*;
+use crate::base::plant::plant;
+use crate::log::CompactionState;
+
+const KEY: i64 = 77;
+
+/// A log in which one round has removed the value of a deleted key. Returns that batch, too.
+fn with_deleted_key() -> (Compacted, Slice) {
+    let mut log = Compacted::new(&[("min.cleanable.dirty.ratio", "0")]);
+    log.write(BatchBuilder::new(), &[KEY]);
+    log.write(BatchBuilder::new(), &[-KEY]);
+    let value = log.world.read(0).expect("it can be read").remove(0);
+    log.fill(300);
+    log.compact(0);
+    assert_eq!(offsets_of_key(&mut log), [1]);
+    (log, value)
+}
+
+fn offsets_of_key(log: &mut Compacted) -> Vec<i64> {
+    let found = log.found().into_iter();
+    found.filter(|it| it.1 == KEY).map(|it| it.0).collect()
+}
+
+/// Stores a batch as it comes from a replica that has not compacted it.
+fn repair(log: &mut Compacted, copy: Slice) {
+    let (world, theirs) = (&mut log.world, CompactionState::default());
+    let stored = world
+        .partitions
+        .repair(&mut world.journal, &[copy], &theirs);
+    stored.expect("the journal takes it");
+}
+
+#[test]
+fn a_value_that_is_repaired_during_a_round_is_removed_before_its_tombstone() {
+    let left = || {
+        let (mut log, value) = with_deleted_key();
+        log.fill(300);
+        log.begin(WallMs(BEGIN_MS + HOUR_MS));
+        assert_eq!(log.compactor.current(), Some(P));
+        repair(&mut log, value);
+        for hours in [1, 30, 31] {
+            log.fill(300);
+            log.compact(hours);
+        }
+        offsets_of_key(&mut log)
+    };
+
+    assert_eq!(left(), [0; 0]);
+    let _planted = plant("a round ignores a repair");
+    assert_eq!(left(), [0]);
+}
+
+#[test]
+fn an_expired_tombstone_outlives_the_round_that_removes_its_value() {
+    let (mut log, value) = with_deleted_key();
+    repair(&mut log, value);
+
+    let left = [30, 31].map(|hours| {
+        log.fill(300);
+        log.compact(hours);
+        offsets_of_key(&mut log)
+    });
+
+    assert_eq!(left, [vec![1], vec![]]);
+}
