@@ -441,6 +441,21 @@ impl SimDisk {
         self.harms.len() > before
     }
 
+    /// As `rot_bytes`, but spares each file with a probability of one in three. With `in_page`, the
+    /// bit is that far from the start of the page that holds the bytes.
+    #[cfg(test)]
+    pub(crate) fn rot_some_copies(&mut self, bytes: &[u8], in_page: Option<u64>) -> bool {
+        let before = self.harms.len();
+        for (number, file) in &mut self.files {
+            if let Some(at) = file.find(bytes).filter(|_| !self.luck.one_in(3)) {
+                let at = in_page.map_or(at, |offset| at - at % ALIGN_BYTES.0 + offset);
+                self.harms.push(Harm::of(file, *number, at..at + 1));
+                file.flip_bit(at, 3);
+            }
+        }
+        self.harms.len() > before
+    }
+
     /// Makes one sector that holds something unreadable; returns where.
     pub fn spoil(&mut self) -> Option<(FileId, Position)> {
         let (file, at) = self.some_place()?;

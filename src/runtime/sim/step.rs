@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::faults::Plant;
 use super::network::{Link, Packet};
-use super::world::{Due, Notice, SocketId, World};
+use super::world::{Due, ERRAND_DELAY_MAX, Notice, SocketId, World};
 use crate::base::{ShardId, Span, Ticks};
 use crate::runtime::event::{Actions, CloseReason, ConnectionId, Errand, Event};
 use crate::runtime::machine::Machine;
@@ -160,9 +160,11 @@ impl<M: Machine> World<M> {
     }
 
     fn do_errands(&mut self, seat: usize, actions: &mut Actions<M::Message>) {
-        let chores = actions.chores.drain(..);
-        for Errand(work) in actions.errands.drain(..).chain(chores) {
-            let time = self.now + Span(self.pace.below(5_000_000));
+        let chore_delay_max = self.chore_delay_max;
+        let errands = actions.errands.drain(..).map(|it| (it, ERRAND_DELAY_MAX));
+        let chores = actions.chores.drain(..).map(|it| (it, chore_delay_max));
+        for (Errand(work), delay_max) in errands.chain(chores) {
+            let time = self.now + Span(self.pace.below(delay_max.0));
             let message = work();
             self.schedule(time, Due::Mesh(seat, self.seats[seat].shard, message));
         }

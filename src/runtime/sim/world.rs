@@ -49,6 +49,9 @@ pub enum Notice {
 /// Where the listener of the start is.
 pub(super) const START: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9092);
 
+/// The longest that another thread takes for an errand.
+pub(super) const ERRAND_DELAY_MAX: Span = Span::millis(5);
+
 /// Why a process did not come up.
 #[derive(Debug)]
 pub enum BootFailure<E> {
@@ -93,6 +96,24 @@ pub(super) struct Seat<M: Machine> {
     pub last_mesh: BTreeMap<ShardId, Ticks>,
 }
 
+impl<M: Machine> Seat<M> {
+    fn new(shard: ShardId, disk: SimDisk) -> Self {
+        Self {
+            shard,
+            disk,
+            machine: None,
+            inbox: VecDeque::new(),
+            turn_is_due: false,
+            wake_version: 0,
+            listening: false,
+            open: BTreeSet::new(),
+            start_is_shut: false,
+            stopped: None,
+            last_mesh: BTreeMap::new(),
+        }
+    }
+}
+
 pub struct World<M: Machine> {
     pub(super) now: Ticks,
     wall_base: i64,
@@ -125,6 +146,8 @@ pub struct World<M: Machine> {
     /// The longest that a shard with an event waits for its core. On a busy machine that is long,
     /// and one turn then handles many events.
     pub turn_delay_max: Span,
+    /// The longest that another thread takes for a piece of compaction.
+    pub(crate) chore_delay_max: Span,
     /// The pieces of a send travel as one packet instead of one each, which is faster to simulate.
     pub merges_pieces: bool,
     pub(super) plant: Option<Plant>,
@@ -149,19 +172,8 @@ impl<M: Machine> World<M> {
     pub fn new(seed: u64, shards: u16, faults: DiskFaults) -> Self {
         let mut seeds = Random::with_seed(seed);
         let mut disks = seeds.fork(1);
-        let seats = (0..shards).map(|number| Seat {
-            shard: ShardId(number),
-            disk: SimDisk::new(disks.next_u64(), faults),
-            machine: None,
-            inbox: VecDeque::new(),
-            turn_is_due: false,
-            wake_version: 0,
-            listening: false,
-            open: BTreeSet::new(),
-            start_is_shut: false,
-            stopped: None,
-            last_mesh: BTreeMap::new(),
-        });
+        let seats = (0..shards)
+            .map(|number| Seat::new(ShardId(number), SimDisk::new(disks.next_u64(), faults)));
         Self {
             now: Ticks(1_000_000_000),
             wall_base: 1_760_000_000_000,
@@ -181,6 +193,7 @@ impl<M: Machine> World<M> {
             nodes_port: None,
             network: NetworkFaults::NONE,
             turn_delay_max: Span::micros(2),
+            chore_delay_max: ERRAND_DELAY_MAX,
             merges_pieces: false,
             plant: None,
             last_received: Bytes::new(),
@@ -228,9 +241,20 @@ impl<M: Machine> World<M> {
         self.seats.iter_mut().map(|seat| &mut seat.disk)
     }
 
+    /// Changes the number of shards while the process is down. New shards have empty disks.
+    #[cfg(test)]
+    pub(crate) fn set_shards(&mut self, shards: u16) {
+        assert!(!self.is_up(), "the process is up");
+        self.seats.truncate(shards.into());
+        for number in self.seats.len() as u16..shards {
+            let disk = SimDisk::new(self.boots.next_u64(), DiskFaults::NONE);
+            self.seats.push(Seat::new(ShardId(number), disk));
+        }
+    }
+
     /// The machine of a shard, to look at; None while the process is down.
     pub fn machine(&self, shard: ShardId) -> Option<&M> {
-        self.seats[usize::from(shard.0)].machine.as_ref()
+        self.seats.get(usize::from(shard.0))?.machine.as_ref()
     }
 
     /// The same, for a test that changes the machine's state between two events.

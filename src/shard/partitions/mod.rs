@@ -105,7 +105,7 @@ pub struct Owner {
     pub reported_damage: ReportedDamage,
     /// Reads for followers that have ended.
     pub follower_reads: Vec<ReadDone>,
-    compactor: Compactor,
+    pub(super) compactor: Compactor,
     /// Rounds of compaction that have ended, to be told of.
     compacted: Vec<Round>,
     /// Transactions that have ended in a partition, for the groups that committed offsets in them.

@@ -72,6 +72,29 @@ impl Cluster {
         records.into_iter().map(|(_, _, value)| value).collect()
     }
 
+    /// The offset of each key that is not deleted in a replica on a node's disk, and the log end
+    /// offset. None if a consumer could not read the whole log.
+    pub fn keys_on_disk(
+        &mut self,
+        node: usize,
+        place: PartitionPlace,
+    ) -> Option<(BTreeMap<Bytes, i64>, i64)> {
+        let (slices, (_, end)) =
+            self.with_journal_of(node, place.shard, |journal, directory, _| {
+                read(journal, directory, place.stream).zip(journal.range(place.stream))
+            })?;
+        if slices.iter().any(|it| it.head.is_gap_marker()) || slices.last()?.head.end() < end {
+            return None;
+        }
+        let stored = Stored {
+            batches: slices.into_iter().map(|it| (it.head, it.payload)).collect(),
+            producers: Vec::new(),
+        };
+        let keys = stored.newest().into_iter();
+        let keys = keys.filter_map(|(key, (offset, ..))| Some((key?, offset)));
+        Some((keys.collect(), end.0))
+    }
+
     /// As `with_journal_of`, for shard 0.
     pub fn with_journal<T>(
         &mut self,

@@ -9,6 +9,7 @@ use super::ledger::{PartitionId, RecordId, Transaction, key_of};
 use super::run::Run;
 use super::scenario::{DiskLoss, SCRUB_INTERVAL};
 use super::sim::Sim;
+use super::tombstones::Tombstones;
 use crate::base::Span;
 use crate::cluster::MINIMUM;
 use crate::shard::tests::configs::{TOPIC, describe_of};
@@ -54,7 +55,10 @@ impl Run {
         })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));
-        (self.tombstones.iter()).for_each(|it| it.count_compacted(&mut self.sim));
+        if let Some(tombstones) = &self.tombstones {
+            tombstones.check(&mut self.sim);
+            Tombstones::count_compacted(&mut self.sim);
+        }
         Some(())
     }
 

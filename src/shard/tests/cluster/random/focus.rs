@@ -6,10 +6,13 @@ use std::ops::Range;
 use crate::base::random::Random;
 
 /// One in this many seeds above `FOCUSED_SEEDS` has a focus.
-const ONE_IN: u64 = 12;
-/// These all have one, so that a change can be tried against the races alone. Those below have
-/// none, so that kept seeds stay in the scenarios in which they have found their faults.
+const ONE_IN: u64 = 8;
+/// With these a change can be tried against the races alone. Those below have no focus, so that
+/// kept seeds stay in the scenarios in which they have found their faults.
 const FOCUSED_SEEDS: Range<u64> = 1_000_000..2_000_000;
+/// The first block of `FOCUSED_SEEDS` alternates between the first four kinds. Each further block
+/// has one kind, in the order of `Focus`: 1,100,000 to 1,199,999 have `LateMetadata`.
+const BLOCK: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
@@ -21,6 +24,10 @@ pub enum Focus {
     DivergentLogs,
     /// After an outage, the nodes that have lost their disks return last.
     LateReturns,
+    /// Bits flip in a compacted partition, over many rounds of compaction.
+    DamagedCompaction,
+    /// A node returns empty, with fewer shards than its replica sets need.
+    FewerShards,
 }
 
 impl Focus {
@@ -30,16 +37,25 @@ impl Focus {
             Self::UnevenConnections,
             Self::DivergentLogs,
             Self::LateReturns,
+            Self::DamagedCompaction,
+            Self::FewerShards,
         ];
         let is_drawn = seed >= FOCUSED_SEEDS.end && Random::with_seed(seed).fork(22).one_in(ONE_IN);
-        (is_drawn || FOCUSED_SEEDS.contains(&seed)).then(|| all[seed as usize % all.len()])
+        if is_drawn {
+            return Some(all[seed as usize % all.len()]);
+        }
+        let block = seed.checked_sub(FOCUSED_SEEDS.start)? / BLOCK;
+        match block {
+            0 => Some(all[seed as usize % 4]),
+            _ => all.get(block as usize - 1).copied(),
+        }
     }
 
     /// More producers make it likely that one of them ends a transaction during the race.
     pub fn transactors(self) -> usize {
         match self {
             Self::LateMetadata | Self::DivergentLogs => 6,
-            Self::UnevenConnections | Self::LateReturns => 2,
+            _ => 2,
         }
     }
 
@@ -47,12 +63,23 @@ impl Focus {
     pub fn operations(self) -> &'static [u64] {
         const TOPIC_MINIMUM: u64 = 0;
         const CREATE_TOPIC: u64 = 5;
+        const ADD_PARTITIONS: u64 = 8;
+        const ADD_REPLICA: u64 = 9;
         const DELETE_RECORDS: u64 = 10;
         const ELECT_LEADERS: u64 = 12;
         match self {
             Self::LateMetadata => &[TOPIC_MINIMUM, TOPIC_MINIMUM, CREATE_TOPIC],
             Self::DivergentLogs => &[DELETE_RECORDS],
-            Self::UnevenConnections | Self::LateReturns => &[ELECT_LEADERS],
+            Self::UnevenConnections | Self::LateReturns | Self::DamagedCompaction => {
+                &[ELECT_LEADERS]
+            }
+            Self::FewerShards => &[
+                TOPIC_MINIMUM,
+                CREATE_TOPIC,
+                ADD_PARTITIONS,
+                ADD_REPLICA,
+                ELECT_LEADERS,
+            ],
         }
     }
 }

@@ -27,6 +27,8 @@ impl Run {
                 Focus::UnevenConnections => self.delay_connections(node),
                 Focus::DivergentLogs => self.isolate_and_kill(node)?,
                 Focus::LateReturns => self.outage()?,
+                Focus::DamagedCompaction => self.damage_compaction(node)?,
+                Focus::FewerShards => self.return_with_fewer_shards(node)?,
             }
             repair_all(&mut self.sim);
         }

@@ -6,17 +6,21 @@
 //!     THALWEG_SIM_SEED=17 cargo test ...     one seed, with its events
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...     and with the clients' requests
+//!     THALWEG_SIM_PLANT='stale ISR elected' cargo test ...     which seeds notice a planted bug
 //!
 //! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
 //! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
-//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults`, `focused_faults` and `outage`
-//! break things. `run` puts them together, and `checks` and `tolerated` end each run.
+//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults`, `focused_faults`,
+//! `damaged_compaction`, `fewer_shards` and `outage` break things. `run` puts them together, and
+//! `checks` and `tolerated` end each run.
 
 mod admin;
 mod checks;
 mod consumer;
+mod damaged_compaction;
 mod deleted_offsets;
 mod faults;
+mod fewer_shards;
 mod flushed;
 mod focus;
 mod focused_faults;
@@ -46,7 +50,8 @@ const KEPT_SEEDS: &[u64] = &[
     2238, 2549, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179, 21008, 22032, 22081, 22087,
     22204, 25078, 25120, 25229, 25330, 30115, 30182, 31362, 32058, 33930, 35403, 35728, 36691,
     37183, 38281, 38381, 38453, 38563, 39415, 39750, 39802, 50298, 52381, 100050, 100721, 1000004,
-    1000006, 1000010, 1000016, 1000041, 1000079,
+    1000006, 1000010, 1000016, 1000041, 1000079, 1500006, 1500240, 1500246, 1500265, 1500511,
+    1500584, 1600000,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;
@@ -65,6 +70,7 @@ const EVENTS: &[&str] = &[
     "admin: topic minimum changed",
     "admin: unclean election",
     "check: acknowledged record is flushed",
+    "check: keys of a compacted replica",
     "check: last commit damaged",
     "check: links reset",
     "check: links saturated",
@@ -85,16 +91,19 @@ const EVENTS: &[&str] = &[
     "event: snapshot on a running node",
     "event: tombstones compacted",
     "fault: bit flipped anywhere",
+    "fault: bit flipped in a compacted partition",
     "fault: bit flipped in a record",
     "fault: disk emptied",
     "fault: disk full",
     "fault: disk hangs",
     "fault: disk rolled back",
     "fault: kill",
+    "fault: kill during compaction",
     "fault: link cut",
     "fault: link cut one way",
     "fault: link reset",
     "fault: link slow",
+    "fault: node returns with fewer shards",
     "fault: nodes stop in turn",
     "fault: pause",
     "fault: planned stop",
@@ -106,6 +115,8 @@ const EVENTS: &[&str] = &[
     "group: streams heartbeat",
     "producer: batch above 16 MiB",
     "producer: five requests in flight",
+    "producer: old retry confirmed",
+    "producer: requests in flight to two leaders",
     "producer: retriable error",
     "transaction: aborted",
     "transaction: aborted with a batch in flight",
@@ -116,6 +127,7 @@ const EVENTS: &[&str] = &[
 
 #[test]
 fn random_clusters_keep_their_promises() {
+    let _planted = std::env::var("THALWEG_SIM_PLANT").map(|bug| plant(bug.leak()));
     if let Some(seed) = number_from("THALWEG_SIM_SEED") {
         let outcome = run(seed);
         println!("{}\n{}", outcome.events.join("\n"), outcome.tally);
@@ -157,12 +169,26 @@ fn random_clusters_keep_their_promises() {
 
 #[test]
 fn the_checks_notice_planted_bugs_within_a_few_seeds() {
-    for (bug, check) in [
-        ("StagedConfirmed", flushed::NOT_FLUSHED),
-        ("open transactions are read", consumer::UNCOMMITTED_READ),
+    for (bug, check, mut seeds) in [
+        ("StagedConfirmed", flushed::NOT_FLUSHED, 0..12),
+        (
+            "open transactions are read",
+            consumer::UNCOMMITTED_READ,
+            0..12,
+        ),
+        (
+            "an old retry is out of order",
+            producer::OUT_OF_ORDER,
+            0..100,
+        ),
+        (
+            "compacted records are not resynced",
+            tombstones::KEY_IS_BACK,
+            1_500_000..1_500_100,
+        ),
     ] {
         let _planted = plant(bug);
         let is_noticed = |seed| run(seed).violations.contains_key(check);
-        assert!((0..12).any(is_noticed), "not noticed: {bug}");
+        assert!(seeds.any(is_noticed), "not noticed: {bug}");
     }
 }

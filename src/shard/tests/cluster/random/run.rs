@@ -106,7 +106,7 @@ impl Run {
         let mut random = Random::with_seed(seed).fork(21);
         let mut scenario = Scenario::draw(&mut random);
         if let Some(focus) = Focus::of(seed) {
-            scenario.narrow(focus);
+            scenario.narrow(focus, &mut random);
         }
         scale_down(Some(scenario.has_small_limits));
         let nodes = scenario.nodes();
@@ -256,7 +256,15 @@ impl Run {
         while self.sim.now() < end {
             self.sim.keep_active();
             self.step();
-            self.faults.step(&mut self.sim);
+            let sim = &mut self.sim;
+            self.faults.step(sim);
+            if let Some(tombstones) = &mut self.tombstones
+                && sim.scenario.disk_loss == DiskLoss::RecordBits
+                && sim.random.one_in(100)
+            {
+                let node = sim.random.below(sim.cluster.nodes as u64) as usize;
+                tombstones.damage(sim, node, false);
+            }
         }
     }
 
@@ -313,7 +321,7 @@ impl Run {
         Some(())
     }
 
-    fn step(&mut self) {
+    pub fn step(&mut self) {
         let sim = &mut self.sim;
         sim.cluster.pass(STEP);
         sim.follow_metadata();

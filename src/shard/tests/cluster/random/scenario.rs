@@ -110,12 +110,24 @@ impl Scenario {
     }
 
     /// Gives the scenario the smallest cluster that has the race, and no other faults.
-    pub fn narrow(&mut self, focus: Focus) {
+    pub fn narrow(&mut self, focus: Focus, random: &mut Random) {
         (self.shards, self.disk_loss) = match focus {
             Focus::LateMetadata => (vec![1; 5], DiskLoss::None),
             Focus::UnevenConnections => (vec![3; 3], DiskLoss::None),
             Focus::DivergentLogs => (vec![1; 3], DiskLoss::None),
             Focus::LateReturns => (vec![1; 5], DiskLoss::Replaced),
+            Focus::DamagedCompaction => {
+                self.has_tombstones = true;
+                self.slowdown = 1;
+                self.duration = Span::seconds(20);
+                let node = random.below(3) as usize;
+                let losses = [DiskLoss::RecordBits, DiskLoss::AnyBits { node }];
+                (vec![1; 3], pick(random, &losses))
+            }
+            Focus::FewerShards => {
+                self.duration = Span::seconds(2);
+                (vec![3; pick(random, &[3, 4])], DiskLoss::Replaced)
+            }
         };
         self.focus = Some(focus);
         self.is_grown = false;

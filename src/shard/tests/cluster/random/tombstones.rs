@@ -1,19 +1,29 @@
 //! A compacted partition whose keys are deleted again, and whose tombstones are dropped at once. A
-//! replica that misses a tombstone keeps its key, which the comparison of the replicas then finds.
+//! replica that misses a tombstone keeps its key for ever, which `check` finds.
+
+use std::collections::BTreeSet;
 
 use super::super::clients::{Answer, Line};
-use super::scenario::TOMBSTONES_TOPIC;
+use super::scenario::{TOMBSTONES_TOPIC, pick};
 use super::sim::Sim;
+use crate::cluster::PartitionPlace;
 use crate::shard::tests::{creation, produce_of};
 use crate::wire::batch::{BatchBuilder, NewRecord};
 
-/// A key is deleted after this many later ones were written.
-const KEYS_ALIVE: usize = 20;
+pub const KEY_IS_BACK: &str = "a deleted key is back";
+
+/// Batch n deletes key n, and writes the key that a batch this much later deletes.
+const LIFETIMES: [usize; 3] = [2, 20, 60];
+/// One batch in this many also has a key that is never deleted, so compaction only shortens it.
+const PERMANENT_ONE_IN: usize = 3;
 
 pub struct Tombstones {
     line: Line,
-    /// The number of acknowledged batches.
-    written: usize,
+    lifetime: usize,
+    /// The base offset of each acknowledged batch.
+    acknowledged: Vec<i64>,
+    /// The batches that were damaged. Each is damaged on one replica only.
+    damaged: BTreeSet<usize>,
 }
 
 impl Tombstones {
@@ -26,25 +36,36 @@ impl Tombstones {
         let mut request = creation(TOMBSTONES_TOPIC, 1, &configs).with_timeout_ms(30_000);
         request.topics[0].replication_factor = sim.cluster.nodes.min(3) as i16;
         assert_eq!(sim.cluster.ask(0, &request, 7).topics[0].error_code, 0);
+        let mut line = sim.line();
         Self {
-            line: sim.line(),
-            written: 0,
+            lifetime: pick(&mut line.random, &LIFETIMES),
+            line,
+            acknowledged: Vec::new(),
+            damaged: BTreeSet::new(),
         }
+    }
+
+    pub fn place(sim: &Sim) -> PartitionPlace {
+        let place = sim.metadata.partition(TOMBSTONES_TOPIC, 0);
+        place.expect("the topic is never deleted")
     }
 
     pub fn step(&mut self, sim: &mut Sim) {
         if !self.line.waits() {
             self.line.node = sim.leader_of(TOMBSTONES_TOPIC).map(|(node, _)| node);
         }
-        let written = self.written;
+        let number = self.acknowledged.len();
         let request = || {
+            let value = Some(&b"alive"[..]);
+            let records = [(key(number + self.lifetime), value), (key(number), None)];
+            let permanent = permanent_key(number).map(|key| (key, value));
             let mut builder = BatchBuilder::new();
-            for (key, value) in [(written + KEYS_ALIVE, Some(&b"alive"[..])), (written, None)] {
+            for (key, value) in records.into_iter().chain(permanent) {
                 builder.push(NewRecord {
                     timestamp: 1_760_000_000_000,
-                    key: Some(key.to_string().as_bytes()),
+                    key: Some(key.as_bytes()),
                     value,
-                    headers: &[],
+                    headers: &[(&label(number), None)],
                 });
             }
             produce_of(TOMBSTONES_TOPIC, 0, -1, builder.build())
@@ -52,28 +73,88 @@ impl Tombstones {
         let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 9) else {
             return;
         };
-        match response.responses[0].partition_responses[0].error_code {
-            0 => self.written += 1,
+        let result = &response.responses[0].partition_responses[0];
+        match result.error_code {
+            0 => self.acknowledged.push(result.base_offset),
             code => sim.expect_retriable("Produce", code, TOMBSTONES_TOPIC),
         }
         self.line.rest(&sim.cluster, sim.pause(100));
     }
 
+    /// Flips a bit in a batch on `node`: as it was produced, as compaction has rewritten it, or in
+    /// both. `hits_group`: the bit is in the header of the batch's write group instead.
+    pub fn damage(&mut self, sim: &mut Sim, node: usize, hits_group: bool) -> Option<()> {
+        let (place, random) = (Self::place(sim), &mut self.line.random);
+        let set = sim.metadata.set(place.set?)?;
+        let age_max = pick(random, &[10, 40, self.acknowledged.len().max(1)]);
+        let age = 1 + random.below(age_max as u64) as usize;
+        let number = self.acknowledged.len().checked_sub(age)?;
+        let has_replica = set.nodes.iter().any(|it| usize::from(it.0) == node);
+        if !has_replica || !set.is_whole() || self.damaged.contains(&number) {
+            return None;
+        }
+        let disk = sim.cluster.net.world(node).disk(place.shard);
+        let in_page = hits_group.then(|| random.below(100));
+        if disk.rot_some_copies(label(number).as_bytes(), in_page) {
+            self.damaged.insert(number);
+            sim.suspects.insert(node);
+            let offset = self.acknowledged[number];
+            let detail = format_args!("offset {offset} on {node}, group header: {hits_group}");
+            sim.event("fault: bit flipped in a compacted partition", detail);
+        }
+        Some(())
+    }
+
+    /// Checks the keys on every disk from which the whole partition can be read. All replicas must
+    /// be in the ISR.
+    pub fn check(&self, sim: &mut Sim) {
+        let place = Self::place(sim);
+        let set = place.set.and_then(|set| sim.metadata.set(set)).cloned();
+        let nodes = set.iter().flat_map(|set| &set.nodes);
+        for node in nodes.map(|it| usize::from(it.0)) {
+            let Some((keys, end)) = sim.cluster.keys_on_disk(node, place) else {
+                continue;
+            };
+            sim.tally.hit("check: keys of a compacted replica");
+            // Recovery takes a damaged last write group for a torn one, and ends the log before it.
+            let batches = self.acknowledged.iter().take_while(|it| **it < end);
+            for (number, offset) in batches.enumerate() {
+                // The producer is not idempotent, so a late retry may write a key again.
+                if let Some(at) = keys.get(key(number).as_bytes()).filter(|at| *at < offset) {
+                    let detail = format!("on {node}: written at {at}, deleted at {offset}");
+                    sim.violate(KEY_IS_BACK, detail);
+                }
+                let is_lost =
+                    permanent_key(number).is_some_and(|it| !keys.contains_key(it.as_bytes()));
+                if is_lost {
+                    sim.violate("a key is lost", format!("on {node}: written at {offset}"));
+                }
+            }
+        }
+    }
+
     /// Counts the run if a replica has compacted so far that it may have dropped tombstones.
-    pub fn count_compacted(&self, sim: &mut Sim) {
-        let place = sim.metadata.partition(TOMBSTONES_TOPIC, 0);
-        let place = place.expect("the topic is never deleted");
+    pub fn count_compacted(sim: &mut Sim) {
+        let place = Self::place(sim);
         let is_compacted = (0..sim.cluster.nodes).any(|node| {
             let shard = sim.cluster.net.world(node).machine(place.shard);
-            shard.is_some_and(|it| {
-                it.owner
-                    .partitions
-                    .forgotten(&it.owner.journal, place.stream)
-                    .0
-                    > 0
-            })
+            let owner = shard.map(|it| &it.owner);
+            owner.is_some_and(|it| it.partitions.forgotten(&it.journal, place.stream).0 > 0)
         });
         sim.tally
             .add("event: tombstones compacted", u64::from(is_compacted));
     }
+}
+
+fn key(number: usize) -> String {
+    number.to_string()
+}
+
+fn permanent_key(batch: usize) -> Option<String> {
+    (batch.is_multiple_of(PERMANENT_ONE_IN)).then(|| format!("permanent {batch}"))
+}
+
+/// The header of every record of a batch, by which the batch is found on a disk.
+fn label(batch: usize) -> String {
+    format!("[batch {batch}]")
 }
