@@ -1,14 +1,15 @@
 //! Compares the replicas of one partition, batch by batch, without any I/O of its own.
 //!
 //! Replicas apply retention and compaction at different times. So a replica may lack what lies
-//! below its log start, and any record of a compacted topic. What two replicas both have must be
-//! equal.
+//! below its log start, and the records that compaction may remove (see `keys`). What two replicas
+//! both have must be equal.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::keys::ExtraValues;
 use crate::base::crc::crc32c;
 use crate::base::limits::BATCH_BYTES_MAX;
 use crate::wire::batch::{BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, Record, records};
@@ -88,53 +89,80 @@ impl Outcome {
         }
     }
 
+    /// Notes that records from `end` on may be committed, and were not read.
+    pub fn note_unknown_end(&mut self, end: i64) {
+        let why = "no leader told where the partition ends".to_owned();
+        self.note(Kind::Unavailable(why), end..end, Vec::new());
+    }
+
     fn note_node(&mut self, kind: Kind, offsets: Range<i64>, node: i32) {
         self.note(kind, offsets, vec![vec![node]]);
     }
 }
 
-/// Compares offsets below `end`. `read` takes a node and an offset.
+/// The replicas of one partition.
+pub trait Replicas {
+    /// Reads from a node's replica, which is waited for if its high watermark is below `end`.
+    fn read(&mut self, node: i32, from: i64, end: i64) -> Read;
+    /// Returns the highest high watermark that any replica has now. None if it is not known.
+    fn current_end(&mut self) -> Option<i64>;
+}
+
+/// Compares offsets below `end`.
 pub fn compare(
     nodes: &[i32],
     end: i64,
     is_compacted: bool,
-    read: &mut impl FnMut(i32, i64) -> Read,
+    replicas: &mut impl Replicas,
 ) -> Outcome {
     let mut outcome = Outcome::default();
     let mut cursors: Vec<Cursor> = nodes.iter().map(|node| Cursor::new(*node)).collect();
     cursors.sort_by_key(|cursor| cursor.node);
+    let mut extra = BTreeMap::<i32, ExtraValues>::new();
     loop {
         for cursor in &mut cursors {
-            cursor.fill(end, read, &mut outcome);
+            cursor.fill(end, replicas, &mut outcome);
         }
         let heads = cursors.iter().filter_map(|cursor| cursor.batches.front());
         let Some(offsets) = heads.map(Batch::offsets).min_by_key(|it| it.start) else {
-            return outcome;
+            break;
         };
-        let mut copies = Vec::new();
+        let (mut copies, mut lacking) = (Vec::new(), None);
         for cursor in &mut cursors {
             let is_next = |batch: &mut Batch| batch.header.base_offset == offsets.start;
-            match cursor.batches.pop_front_if(is_next) {
-                Some(batch) => copies.push((cursor.node, batch)),
-                None => {
-                    if let Some(kind) = cursor.why_absent(&offsets, is_compacted) {
-                        outcome.note_node(kind, offsets.clone(), cursor.node);
-                    }
-                }
+            if let Some(batch) = cursor.batches.pop_front_if(is_next) {
+                copies.push((cursor.node, batch));
+            } else if let Some(kind) = cursor.why_absent(&offsets, is_compacted) {
+                lacking = lacking.or((kind == Kind::Compacted).then_some(cursor.node));
+                outcome.note_node(kind, offsets.clone(), cursor.node);
             }
         }
         outcome.batches_compared += u64::from(copies.len() > 1);
         let groups = groups(copies.iter().map(|(node, batch)| (*node, &batch.bytes)));
-        if groups.len() > 1 && is_compacted {
-            compare_compacted(&copies, offsets, &mut outcome);
+        let needs_keys = lacking.is_some() || extra.values().any(|it| !it.is_empty());
+        if is_compacted && (groups.len() > 1 || needs_keys) {
+            compare_compacted(&copies, lacking, &mut extra, &mut outcome);
         } else if groups.len() > 1 {
             outcome.note(Kind::Different, offsets, groups);
         }
     }
+    for cursor in cursors {
+        if let Some(values) = extra.remove(&cursor.node).filter(|it| !it.is_empty()) {
+            report_extra_values(cursor, end, values, replicas, &mut outcome);
+        }
+    }
+    outcome
 }
 
-/// Compares copies of one batch from which compaction may have removed different records.
-fn compare_compacted(copies: &[(i32, Batch)], offsets: Range<i64>, outcome: &mut Outcome) {
+/// Compares copies of one batch from which compaction may have removed different records. The node
+/// `lacking` has removed the whole batch.
+fn compare_compacted(
+    copies: &[(i32, Batch)],
+    lacking: Option<i32>,
+    extra: &mut BTreeMap<i32, ExtraValues>,
+    outcome: &mut Outcome,
+) {
+    let (header, offsets) = (&copies[0].1.header, copies[0].1.offsets());
     let origins = groups(copies.iter().map(|(node, batch)| (*node, batch.origin())));
     if origins.len() > 1 {
         return outcome.note(Kind::Different, offsets, origins);
@@ -142,9 +170,12 @@ fn compare_compacted(copies: &[(i32, Batch)], offsets: Range<i64>, outcome: &mut
     let mut by_offset: BTreeMap<i64, Vec<(i32, Record)>> = BTreeMap::new();
     let mut nodes = Vec::new();
     for (node, batch) in copies {
-        let all = records(&batch.bytes, BATCH_BYTES_MAX.as_usize());
-        let Ok(all) = all.and_then(Iterator::collect::<Result<Vec<Record>, _>>) else {
-            outcome.note_node(Kind::Damaged, offsets.clone(), *node);
+        extra.entry(*node).or_default().on_batch(&batch.bytes);
+        let Some(all) = batch.records() else {
+            // A producer may have sent it so, before the topic was compacted.
+            if copies.iter().any(|(_, other)| other.bytes != batch.bytes) {
+                outcome.note_node(Kind::Damaged, offsets.clone(), *node);
+            }
             continue;
         };
         nodes.push(*node);
@@ -159,10 +190,58 @@ fn compare_compacted(copies: &[(i32, Batch)], offsets: Range<i64>, outcome: &mut
         for node in nodes.iter().filter(lacks) {
             outcome.note_node(Kind::Compacted, offsets.clone(), *node);
         }
+        let lacking = lacking.or(nodes.iter().find(lacks).copied());
+        for (node, record) in &copies {
+            extra
+                .entry(*node)
+                .or_default()
+                .on_record(header, record, lacking);
+        }
         let groups = groups(copies.into_iter());
         if groups.len() > 1 {
             outcome.note(Kind::Different, offsets, groups);
         }
+    }
+}
+
+/// Reports the values that no later record explains on a replica that was read up to `end`.
+fn report_extra_values(
+    mut cursor: Cursor,
+    end: i64,
+    mut values: ExtraValues,
+    replicas: &mut impl Replicas,
+    outcome: &mut Outcome,
+) {
+    let node = cursor.node;
+    // The other replica may have compacted records that were written during the comparison.
+    let Some(current_end) = replicas.current_end() else {
+        return outcome.note_unknown_end(end);
+    };
+    cursor.next = Some(end);
+    while !values.is_empty()
+        && let Some(batch) = cursor.next_batch(current_end, replicas, outcome)
+    {
+        values.on_batch(&batch.bytes);
+        for record in batch.records().into_iter().flatten() {
+            values.on_record(&batch.header, &record, None);
+        }
+    }
+    // The explanation of an earlier value may be among records that could not be read.
+    let mut values = values.into_offsets().split_off(&cursor.unreadable_end);
+    // This replica may have removed a value and its tombstone since the value was read.
+    let mut cursor = Cursor::new(node);
+    while let Some((first, _)) = values.first_key_value() {
+        cursor.next = cursor.next.max(Some(*first));
+        let Some(batch) = cursor.next_batch(end, replicas, outcome) else {
+            return;
+        };
+        for Record { offset, .. } in batch.records().into_iter().flatten() {
+            if let Some(lacking) = values.get(&offset) {
+                let groups = vec![vec![node], vec![*lacking]];
+                outcome.note(Kind::Different, offset..offset + 1, groups);
+            }
+        }
+        values = values.split_off(&batch.offsets().end);
     }
 }
 
@@ -201,6 +280,11 @@ impl Batch {
         self.header.base_offset..self.header.last_offset().saturating_add(1)
     }
 
+    fn records(&self) -> Option<Vec<Record>> {
+        let all = records(&self.bytes, BATCH_BYTES_MAX.as_usize());
+        all.and_then(Iterator::collect).ok()
+    }
+
     fn is_intact(&self) -> bool {
         crc32c(&self.bytes[BATCH_HEAD_BYTES..]) == self.header.crc
     }
@@ -224,6 +308,8 @@ struct Cursor {
     log_start: i64,
     /// Offsets that it could not return, and that have their finding already.
     reported: Vec<Range<i64>>,
+    /// Where the last range ends that it could not return.
+    unreadable_end: i64,
 }
 
 impl Cursor {
@@ -234,11 +320,23 @@ impl Cursor {
             batches: VecDeque::new(),
             log_start: 0,
             reported: Vec::new(),
+            unreadable_end: 0,
         }
     }
 
+    fn next_batch(
+        &mut self,
+        end: i64,
+        replicas: &mut impl Replicas,
+        outcome: &mut Outcome,
+    ) -> Option<Batch> {
+        self.fill(end, replicas, outcome);
+        self.batches.pop_front()
+    }
+
     /// Reads until there is a batch to compare, or `end` is reached.
-    fn fill(&mut self, end: i64, read: &mut impl FnMut(i32, i64) -> Read, outcome: &mut Outcome) {
+    fn fill(&mut self, end: i64, replicas: &mut impl Replicas, outcome: &mut Outcome) {
+        let mut read = |node, from| replicas.read(node, from, end);
         while self.batches.is_empty() && self.next.is_none_or(|next| next < end) {
             let from = self.next.unwrap_or(0);
             let next = match read(self.node, from) {
@@ -281,6 +379,7 @@ impl Cursor {
     fn report(&mut self, kind: Kind, offsets: Range<i64>, outcome: &mut Outcome) -> i64 {
         outcome.note_node(kind, offsets.clone(), self.node);
         self.reported.push(offsets.clone());
+        self.unreadable_end = offsets.end;
         offsets.end
     }
 

@@ -2,8 +2,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::compare::{Finding, Kind, Outcome, Read, compare};
-use crate::wire::batch::{BatchBuilder, BatchHeader, Thinned, thin};
+use super::compare::{Finding, Kind, Outcome, Read, Replicas, compare};
+use crate::wire::batch::{BatchBuilder, BatchHeader, Marker, NewRecord, Thinned, thin};
 
 /// One replica as a test describes it. It returns two batches for each read.
 #[derive(Clone, Default)]
@@ -13,6 +13,8 @@ struct Replica {
     damaged: Range<i64>,
     /// Reads from this offset on find it unreachable.
     stops_at: Option<i64>,
+    /// What compaction leaves of `batches` after the first read.
+    compacted: Option<Vec<Bytes>>,
 }
 
 /// Ten records from `base` on, all with this value.
@@ -42,9 +44,20 @@ fn unreachable() -> Kind {
 }
 
 fn outcome(replicas: &[Replica; 3], end: i64, is_compacted: bool) -> Outcome {
-    let last = |batch: &Bytes| BatchHeader::parse(batch).expect("a batch").last_offset();
-    compare(&[1, 2, 3], end, is_compacted, &mut |node, from| {
-        let replica = &replicas[node as usize - 1];
+    compare(&[1, 2, 3], end, is_compacted, &mut replicas.clone())
+}
+
+impl Replicas for [Replica; 3] {
+    fn current_end(&mut self) -> Option<i64> {
+        Some(100)
+    }
+
+    fn read(&mut self, node: i32, from: i64, _: i64) -> Read {
+        let last = |batch: &Bytes| BatchHeader::parse(batch).expect("a batch").last_offset();
+        let replica = &mut self[node as usize - 1];
+        if let Some(batches) = replica.compacted.take_if(|_| from > 0) {
+            replica.batches = batches;
+        }
         if replica.stops_at.is_some_and(|at| from >= at) {
             return Read::Stopped(unreachable());
         } else if from < replica.log_start {
@@ -56,7 +69,7 @@ fn outcome(replicas: &[Replica; 3], end: i64, is_compacted: bool) -> Outcome {
         let rest = rest.take_while(|it| !replica.damaged.contains(&last(it)));
         let bytes = rest.take(2).flatten().copied().collect();
         Read::Records { bytes, end: 100 }
-    })
+    }
 }
 
 fn finding(kind: Kind, offsets: Range<i64>, nodes: &[&[i32]]) -> Finding {
@@ -174,4 +187,74 @@ fn a_replica_that_stops_answering_is_no_difference_and_is_named_for_an_empty_par
     replicas[1].stops_at = Some(0);
     let expected = [finding(unreachable(), 0..0, &[&[2]])];
     assert_eq!(outcome(&replicas, 0, false).findings, expected);
+}
+
+/// One record with a key. Without a value it is a tombstone.
+fn keyed(mut builder: BatchBuilder, offset: i64, key: &str, value: Option<&str>) -> Bytes {
+    builder.push(NewRecord {
+        timestamp: 0,
+        key: Some(key.as_bytes()),
+        value: value.map(str::as_bytes),
+        headers: &[],
+    });
+    builder.base_offset(offset).build()
+}
+
+/// Replicas with the batches at 10 and 90. Node 2 has `extra` besides.
+fn with_extra(extra: &[&Bytes]) -> [Replica; 3] {
+    let mut replicas = replicas();
+    for replica in &mut replicas {
+        replica.batches = vec![batch(10, "value"), batch(90, "value")];
+    }
+    let batches = &mut replicas[1].batches;
+    batches.extend(extra.iter().copied().cloned());
+    batches.sort_by_key(|it| BatchHeader::parse(it).expect("a batch").base_offset);
+    replicas
+}
+
+/// The differences below offset 50, in a compacted topic.
+fn differences(replicas: &[Replica; 3]) -> Vec<Finding> {
+    let findings = outcome(replicas, 50, true).findings.into_iter();
+    findings.filter(|it| it.kind.is_difference()).collect()
+}
+
+#[test]
+fn a_value_that_other_replicas_lack_is_a_difference_unless_a_later_record_has_its_key() {
+    let record = |offset, key, value| keyed(BatchBuilder::new(), offset, key, value);
+    let value = record(5, "a", Some("old"));
+
+    let unexplained = with_extra(&[&value, &record(30, "b", None)]);
+    let deleted = with_extra(&[&value, &record(30, "a", None)]);
+    let replaced_during_the_run = with_extra(&[&value, &record(70, "a", Some("new"))]);
+    let mut compacted_during_the_run = deleted.clone();
+    compacted_during_the_run[1].compacted = Some(deleted[0].batches.clone());
+    let mut tombstone_damaged = deleted.clone();
+    tombstone_damaged[1].damaged = 20..31;
+
+    let expected = [finding(Kind::Different, 5..6, &[&[2], &[1]])];
+    assert_eq!(differences(&unexplained), expected);
+    assert_eq!(differences(&deleted), []);
+    assert_eq!(differences(&replaced_during_the_run), []);
+    assert_eq!(differences(&compacted_during_the_run), []);
+    assert_eq!(differences(&tombstone_damaged), []);
+}
+
+#[test]
+fn a_value_that_other_replicas_lack_is_a_difference_only_if_its_transaction_was_committed() {
+    let builder = BatchBuilder::new().producer(7, 0, 0).transactional();
+    let value = keyed(builder, 5, "a", Some("value"));
+
+    let counts = [true, false].map(|commits| {
+        let marker = Marker {
+            producer_id: 7,
+            producer_epoch: 0,
+            coordinator_epoch: 0,
+            commits,
+        };
+        let marker = marker.batch(0).expect("a marker").bytes;
+        let marker = [&30_i64.to_be_bytes(), &marker[8..]].concat();
+        differences(&with_extra(&[&value, &marker.into()])).len()
+    });
+
+    assert_eq!(counts, [1, 0]);
 }

@@ -5,11 +5,12 @@
 //! Must not know: how replicas are stored or replicated. It is an ordinary Kafka client.
 //!
 //! It compares what was committed when it started, so writes that go on change nothing. Begin at
-//! `run`; `compare` decides, `nodes` reads, `report` prints.
+//! `run`; `compare` and `keys` decide, `nodes` reads, `report` prints.
 
 mod compare;
 #[cfg(test)]
 mod compare_tests;
+mod keys;
 mod nodes;
 mod report;
 
@@ -26,7 +27,7 @@ use super::arguments::{Broker, Output};
 use super::byte_count::parse_bytes;
 use super::client::{Client, check, shown, text};
 use super::{Failure, hint, say};
-use compare::{Finding, Kind, Outcome, compare};
+use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
 
@@ -98,6 +99,28 @@ fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.as_str())
 }
 
+struct RemoteReplicas<'a> {
+    nodes: &'a mut Nodes,
+    topic: &'a MetadataResponseTopic,
+    partition: &'a MetadataResponsePartition,
+}
+
+impl Replicas for RemoteReplicas<'_> {
+    fn read(&mut self, node: i32, from: i64, end: i64) -> Read {
+        let partition = (self.topic, self.partition.partition_index);
+        self.nodes.read(node, partition, from, end)
+    }
+
+    fn current_end(&mut self) -> Option<i64> {
+        let topic = MetadataResponseTopic::default()
+            .with_name(self.topic.name.clone())
+            .with_partitions(vec![self.partition.clone()]);
+        let ends = self.nodes.ends(&[topic]);
+        let end = ends.of(name_of(self.topic), self.partition.partition_index);
+        end.is_from_leader.then_some(end.offset)
+    }
+}
+
 struct Run<'a> {
     /// `--bootstrap-server`, for a new `client` if its broker has closed the connection.
     servers: &'a str,
@@ -132,16 +155,15 @@ impl Run<'_> {
         is_compacted: bool,
     ) -> Outcome {
         let replicas: Vec<i32> = partition.replica_nodes.iter().map(|id| id.0).collect();
-        let index = partition.partition_index;
-        let mut read = |node, from| self.nodes.read(node, (topic, index), from, end.offset);
-        let mut outcome = compare(&replicas, end.offset, is_compacted, &mut read);
+        let mut remote = RemoteReplicas {
+            nodes: &mut self.nodes,
+            topic,
+            partition,
+        };
+        let mut outcome = compare(&replicas, end.offset, is_compacted, &mut remote);
         let is_deleted = outcome.findings.iter().any(|it| it.kind == Kind::Deleted);
         if !end.is_from_leader && !is_deleted {
-            outcome.findings.push(Finding {
-                kind: Kind::Unavailable("no leader told where the partition ends".to_owned()),
-                offsets: end.offset..end.offset,
-                nodes: Vec::new(),
-            });
+            outcome.note_unknown_end(end.offset);
         }
         outcome
     }

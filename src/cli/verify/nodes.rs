@@ -29,7 +29,7 @@ const EARLIEST: i64 = -2;
 const PARTITIONS_PER_REQUEST: usize = 10_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A follower learns the high watermark a moment after its leader. It is waited for until this long
-/// after the ends were read, which bounds the wait of the whole run.
+/// after the ends were read, so a replica that is behind does not delay each of its partitions.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
