@@ -126,7 +126,12 @@ fn sort_key(varint: u64) -> i64 {
 /// Decodes the varint of one or two bytes that has this `sort_key`.
 fn time_of(key: i64) -> i64 {
     let varint = if key < 0 { !key } else { key } as u64;
-    unzigzag(varint & 0x7f | varint >> 1 & 0x3f80)
+    unzigzag(two_byte_varint(varint))
+}
+
+/// Joins the seven value bits of each of the two lowest bytes.
+fn two_byte_varint(bytes: u64) -> u64 {
+    bytes & 0x7f | bytes >> 1 & 0x3f80
 }
 
 fn bits(bytes: u32) -> u32 {
@@ -146,7 +151,7 @@ fn width(bytes: u64) -> Option<u32> {
 fn bytes_of(length: u64, width: u32) -> Option<usize> {
     let length = match width {
         1 => length & 0x7f,
-        _ => length & 0x7f | length >> 1 & 0x3f80,
+        _ => two_byte_varint(length),
     };
     match length {
         NULL => Some(0),
