@@ -1,8 +1,9 @@
 //! Compaction of a log into which a repair or recovery puts earlier versions of batches.
 
 use super::*;
+use crate::base::NodeId;
 use crate::base::plant::plant;
-use crate::log::CompactionState;
+use crate::log::{CompactionState, DamagedRange, RepairStatus};
 
 const KEY: i64 = 77;
 
@@ -64,4 +65,36 @@ fn an_expired_tombstone_outlives_the_round_that_removes_its_value() {
     });
 
     assert_eq!(left, [vec![1], vec![]]);
+}
+
+#[test]
+fn a_resync_that_a_restart_has_interrupted_is_repeated_even_for_an_identical_copy() {
+    let (mut log, value) = with_deleted_key();
+    log.fill(300);
+    let copy = log.world.read(1).expect("it can be read").remove(0);
+    let needs_resync = |world: &mut World, is_identical: bool| {
+        let range = DamagedRange {
+            first: Offset(1),
+            end: Offset(2),
+            row: is_identical.then_some(copy.head),
+            term: None,
+            status: RepairStatus::Found,
+            retry_at: Ticks(0),
+            resync: None,
+        };
+        let source = (NodeId(2), &CompactionState::default());
+        (world.partitions).plan_resync(&world.journal, (&range, &copy), source)
+    };
+    let forgotten = |world: &World| world.partitions.forgotten(&world.journal, P);
+    let before = forgotten(&log.world);
+    assert!(!needs_resync(&mut log.world, true));
+
+    assert!(needs_resync(&mut log.world, false));
+    repair(&mut log, value);
+    log.world.flush();
+    log.restart(&[]);
+    log.world.partitions.enter_set(P, SetNumber(1));
+
+    assert!(forgotten(&log.world) >= before);
+    assert!(needs_resync(&mut log.world, true));
 }

@@ -74,9 +74,8 @@ impl Partitions {
         let (start, end) = (partition.log_start, partition.end);
         let own = self.compaction_state(journal, stream, &[]);
         // The checkpoints of an incomplete partition have no room for the flag.
-        let is_mixed = (compacted.is_mixed
-            || self.damage.is_incomplete(stream) && own.forgotten > start)
-            && !is_planted("an interrupted resync is forgotten");
+        let is_mixed =
+            compacted.is_mixed || self.damage.is_incomplete(stream) && own.forgotten > start;
         let ranges = if is_planned || !is_mixed && range.row == Some(copy.head) {
             Vec::new()
         } else if is_mixed {

@@ -67,12 +67,7 @@ impl Repairer {
             is_incomplete: partitions.is_incomplete(stream),
         };
         let chosen = range.resync.map(|resync| resync.source);
-        let has_failed = |node| partitions.is_failed_source(stream, node);
-        let mut offers: Vec<_> = round.offers.iter().collect();
-        offers.retain(|(node, _)| {
-            chosen.map_or(round.is_over() || !has_failed(*node), |it| it == *node)
-        });
-        offers.sort_by_key(|(node, _)| has_failed(*node));
+        let offers = usable_offers(round, chosen, partitions);
         let mut row_only = None;
         for (source, offer) in &offers {
             let mut copies = wanted.same_batches(offer);
@@ -94,19 +89,10 @@ impl Repairer {
             return true;
         }
         let partitions = &mut *context.partitions;
-        let useless_until = offers
-            .iter()
-            .map(|(_, offer)| wanted.useless_until(offer))
-            .min();
+        let useless_until = offers.iter().map(|it| wanted.useless_until(&it.1)).min();
         match (useless_until, row_only) {
-            // The source of a resync lacks these records. They stay as they are here, once no other
-            // replica can do better.
             (Some(until), _) if range.is_intact() => {
-                if chosen.is_some_and(|source| partitions.note_failed_source(stream, source)) {
-                    partitions.abandon_resync(stream);
-                } else {
-                    partitions.note_readable(stream, (range.first, until));
-                }
+                on_missing_piece(stream, &range, until, partitions)
             }
             _ if chosen.is_some() => partitions.abandon_resync(stream),
             // The batch is damaged there too, but its row is enough for the partition's state.
@@ -215,6 +201,37 @@ impl Repairer {
         if status != range.status {
             self.report.add(event);
         }
+    }
+}
+
+/// Returns the offers to copy from, the best first. `chosen` is the source of a running resync.
+fn usable_offers<'a>(
+    round: &'a Round,
+    chosen: Option<NodeId>,
+    partitions: &Partitions,
+) -> Vec<&'a (NodeId, Offer)> {
+    let has_failed = |node| partitions.is_failed_source(round.request.stream, node);
+    let is_usable = |node| chosen.map_or(round.is_over() || !has_failed(node), |it| it == node);
+    let mut offers: Vec<_> = round.offers.iter().filter(|it| is_usable(it.0)).collect();
+    offers.sort_by_key(|it| has_failed(it.0));
+    offers
+}
+
+/// Starts a resync again whose source lacks the records up to `until`. If that source was already
+/// the last resort, the records stay as they are here.
+fn on_missing_piece(
+    stream: StreamId,
+    range: &DamagedRange,
+    until: Offset,
+    partitions: &mut Partitions,
+) {
+    if range
+        .resync
+        .is_some_and(|it| partitions.note_failed_source(stream, it.source))
+    {
+        partitions.abandon_resync(stream);
+    } else {
+        partitions.note_readable(stream, (range.first, until));
     }
 }
 

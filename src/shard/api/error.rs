@@ -75,6 +75,11 @@ const TOO_FEW: &str = "fewer replicas are in sync than min.insync.replicas; noth
 const TOO_FEW_SINCE: &str = "fewer replicas are in sync than min.insync.replicas since it was \
                              written; it becomes visible once there are enough";
 
+fn out_of_order(expected: i32, found: i32) -> ApiError {
+    let message = format!("sequence number {found} instead of {expected}");
+    ApiError::new(ErrorCode::OutOfOrderSequenceNumber, message)
+}
+
 impl From<LogError> for ApiError {
     fn from(error: LogError) -> Self {
         use ErrorCode as Code;
@@ -111,10 +116,7 @@ impl From<LogError> for ApiError {
                 refused_record(record, "is missing, beyond the batch's count, or malformed")
             }
             LogError::OutOfOrderSequence { expected, found }
-            | LogError::DuplicateSequence { expected, found } => Self::new(
-                Code::OutOfOrderSequenceNumber,
-                format!("sequence number {found} instead of {expected}"),
-            ),
+            | LogError::DuplicateSequence { expected, found } => out_of_order(expected, found),
             LogError::InvalidProducerEpoch { .. }
             | LogError::InvalidTransactionState
             | LogError::NotOfTransaction
