@@ -54,6 +54,9 @@ pub struct LogEnd {
     pub epoch: LeaderEpoch,
     /// The sum of the log end offsets.
     pub offsets: u64,
+    /// The sum of the log start offsets. A rollback may have undone only a deletion of records.
+    #[serde(default)]
+    pub starts: u64,
 }
 
 /// A replica's report about a set that has no leader in this epoch.
@@ -104,10 +107,12 @@ impl LogEnd {
     pub fn of(partitions: u32, logs: &[History]) -> Self {
         let epochs = logs.iter().filter_map(|log| log.epochs.last());
         let ends = logs.iter().map(|log| log.end.0.unsigned_abs());
+        let starts = logs.iter().map(|log| log.start.0.unsigned_abs());
         Self {
             partitions,
             epoch: epochs.map(|(epoch, _)| *epoch).max().unwrap_or_default(),
             offsets: ends.fold(0, u64::saturating_add),
+            starts: starts.fold(0, u64::saturating_add),
         }
     }
 
@@ -140,22 +145,29 @@ impl ReplicaSet {
     }
 
     /// The replica of `pool` with the longest log; None while a report is missing. Ties go to a
-    /// replica that was in the ISR last, then to the preferred one.
+    /// replica that was in the ISR last, then to one that has deleted more records, then to the
+    /// preferred one.
     fn longest_log(&self, pool: &[NodeId]) -> Option<NodeId> {
         if let [only] = pool {
             return Some(*only);
         }
         let rank = |node: &NodeId| {
-            let length = self.candidates.log_of(*node)?.length();
+            let log = self.candidates.log_of(*node)?;
             let preference = self.nodes.iter().position(|replica| replica == node);
             let was_in_sync = self.candidates.suspect.contains(node);
-            Some((length, was_in_sync, Reverse(preference), *node))
+            Some((
+                log.length(),
+                was_in_sync,
+                log.starts,
+                Reverse(preference),
+                *node,
+            ))
         };
         let ranks: Option<Vec<_>> = pool.iter().map(rank).collect();
         ranks?.into_iter().max().map(|(.., node)| node)
     }
 
-    /// Makes `leader` lead in `epoch`. Eligible replicas whose logs end at the same place enter the
+    /// Makes `leader` lead in `epoch`. Eligible replicas with equal starts and ends enter the
     /// ISR with it: they would otherwise lose their eligibility where one replica is the minimum.
     pub(super) fn install(&mut self, leader: NodeId, epoch: LeaderEpoch) {
         let end = self.candidates.log_of(leader);

@@ -132,6 +132,25 @@ fn restarted_replicas_compare_their_logs_and_equal_ones_form_the_isr() {
 }
 
 #[test]
+fn a_replica_that_lacks_only_a_deletion_of_records_neither_leads_nor_enters_the_isr() {
+    let mut world = with_topic(2);
+    world.fence(&[A, B, C]);
+    [A, B, C].into_iter().for_each(|node| world.start(node));
+    let mut set = ReplicaSet::clone(&world.set("t", 0));
+    let log = |starts| LogEnd {
+        partitions: 2,
+        epoch: LeaderEpoch(1),
+        offsets: 33,
+        starts,
+    };
+    set.candidates.logs = vec![(A, log(0)), (B, log(13)), (C, log(13))];
+
+    set.elect(LeaderEpoch(9), |_| true);
+
+    assert_eq!((set.leader, set.in_sync), (Some(B), vec![B, C]));
+}
+
+#[test]
 fn a_replica_that_crashed_leads_alone_after_five_seconds() {
     let mut world = stopped_in_turn();
     world.start(A);

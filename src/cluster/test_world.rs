@@ -116,6 +116,7 @@ impl World {
             partitions: self.metadata.set_load(set.id),
             epoch: LeaderEpoch(epoch),
             offsets,
+            starts: 0,
         };
         let (shard, set, epoch) = (set.shard, set.id, set.epoch);
         let group = self.flushed.get(&(node, shard)).copied().unwrap_or(0);

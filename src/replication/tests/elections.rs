@@ -41,6 +41,7 @@ impl Cluster {
                 partitions: known.set_load(set.id),
                 epoch: LeaderEpoch(set.candidates.suspect.contains(&node).into()),
                 offsets: behind as u64,
+                starts: 0,
             };
             let (set, epoch) = (set.id, set.epoch);
             Some(LogReport { set, epoch, end })
