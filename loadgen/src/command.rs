@@ -15,6 +15,7 @@ use crate::runs::{RunArguments, list_presets};
 use crate::scale::ScaleArguments;
 use crate::settings::Kind;
 use crate::smoke::SmokeArguments;
+use crate::sweep::SweepArguments;
 use crate::versus::VersusArguments;
 
 /// Drives any Kafka-protocol broker and tells the truth about what it did.
@@ -43,6 +44,8 @@ enum Command {
     Versus(Box<VersusArguments>),
     /// The same load over more and more partitions, all brokers on one chart
     Scale(Box<ScaleArguments>),
+    /// Latency by offered rate up to saturation: Thalweg and Kafka, each flushed and not
+    Sweep(Box<SweepArguments>),
     /// Writes the tables and charts of loadgen/results anew, everything in one session
     Results(Box<ResultsArguments>),
     /// Cuts the power of brokers under load and counts the acknowledged records lost (root)
@@ -79,6 +82,7 @@ impl Arguments {
             Command::Smoke(smoke) => smoke.run(),
             Command::Versus(versus) => versus.run(),
             Command::Scale(scale) => scale.run(),
+            Command::Sweep(sweep) => sweep.run(),
             Command::Results(results) => results.run(),
             #[cfg(feature = "pull-the-plug")]
             Command::PullThePlug(plug) => plug.run(),

@@ -238,7 +238,7 @@ impl Comparison {
 }
 
 impl Spread {
-    fn of(mut values: Vec<f64>) -> Option<Self> {
+    pub fn of(mut values: Vec<f64>) -> Option<Self> {
         values.sort_by(f64::total_cmp);
         let (half, odd) = (values.len() / 2, values.len() % 2 == 1);
         let above = *values.get(half)?;

@@ -31,6 +31,7 @@ const REPLICAS: u16 = 3;
 pub struct Field {
     /// The brokers to compare with. Started here: `kafka`, as it comes, acknowledged from the page
     /// cache; `kafka-flushed`, with flush.messages=1, acknowledged from the disk as Thalweg does;
+    /// `thalweg-relaxed`, with Kafka's flush.messages, acknowledged before the flush as Kafka does;
     /// `thalweg-node`, with listener.layout=node, so that what other shards own goes over the mesh;
     /// `thalweg-ports`, with listener.layout=ports, a port per shard, and no connection moves. Or
     /// NAME=HOST:PORT, any broker that speaks Kafka without TLS and runs already, anywhere (of a
@@ -179,9 +180,9 @@ impl Field {
     fn started(&self, rival: Rival) -> Result<Contender, String> {
         let name = rival.name();
         match rival {
-            Rival::Thalweg => self.thalweg(name, self.cores, None),
-            Rival::ThalwegNode => self.thalweg(name, self.cores, Some("node")),
-            Rival::ThalwegPorts => self.thalweg(name, self.cores, Some("ports")),
+            Rival::Thalweg | Rival::ThalwegNode | Rival::ThalwegPorts | Rival::ThalwegRelaxed => {
+                self.thalweg(name, self.cores, rival)
+            }
             Rival::Kafka => self.kafka(name, false),
             Rival::KafkaFlushed => self.kafka(name, true),
         }
@@ -215,7 +216,7 @@ impl Field {
                 2 => "two-cores",
                 _ => "more-cores",
             };
-            self.thalweg(name, Some(*cores), None)
+            self.thalweg(name, Some(*cores), Rival::Thalweg)
         };
         cores.iter().map(one).collect()
     }
@@ -247,7 +248,7 @@ impl Field {
         &self,
         name: &str,
         cores: Option<usize>,
-        layout: Option<&'static str>,
+        variant: Rival,
     ) -> Result<Contender, String> {
         let data = self.folder_of(name)?;
         let nodes = Nodes::start(self.nodes, Thalweg::READY_WITHIN, |seat| {
@@ -257,7 +258,12 @@ impl Field {
                 port: None,
                 cores,
                 cache_bytes: self.cache_bytes.clone(),
-                layout,
+                layout: match variant {
+                    Rival::ThalwegNode => Some("node"),
+                    Rival::ThalwegPorts => Some("ports"),
+                    _ => None,
+                },
+                is_relaxed: variant == Rival::ThalwegRelaxed,
                 seat,
             };
             thalweg.launch()

@@ -16,14 +16,16 @@ pub enum Rival {
     KafkaFlushed,
     ThalwegNode,
     ThalwegPorts,
+    ThalwegRelaxed,
 }
 
 /// What may be asked for by its name alone.
-const RIVALS: [Rival; 4] = [
+const RIVALS: [Rival; 5] = [
     Rival::Kafka,
     Rival::KafkaFlushed,
     Rival::ThalwegNode,
     Rival::ThalwegPorts,
+    Rival::ThalwegRelaxed,
 ];
 
 impl Rival {
@@ -34,6 +36,7 @@ impl Rival {
             Self::KafkaFlushed => "kafka-flushed",
             Self::ThalwegNode => "thalweg-node",
             Self::ThalwegPorts => "thalweg-ports",
+            Self::ThalwegRelaxed => "thalweg-relaxed",
         }
     }
 }

@@ -28,6 +28,7 @@ mod settings;
 mod settle;
 mod smoke;
 mod strikes;
+mod sweep;
 mod values;
 mod versus;
 mod watch;

@@ -13,13 +13,10 @@ use crate::plot::{Curve, draw_scaling};
 use crate::presets::Preset;
 use crate::report::grouped;
 use crate::settings::Settings;
-use crate::versus::finish;
+use crate::versus::{SECONDS_EACH, finish};
 
 /// The preset whose shape every step has.
 pub const SHAPE: &str = "partitions-1";
-
-/// For each of the cells of a measurement of the device.
-const SECONDS_EACH: f64 = 0.3;
 
 #[derive(Args)]
 pub struct ScaleArguments {

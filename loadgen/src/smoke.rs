@@ -38,6 +38,7 @@ impl SmokeArguments {
                         cores: None,
                         cache_bytes: None,
                         layout: None,
+                        is_relaxed: false,
                         seat: None,
                     }
                     .start()?,

@@ -21,7 +21,7 @@ use crate::scale::Point;
 use crate::settings::Settings;
 
 /// For each of the cells of a measurement of the device.
-const SECONDS_EACH: f64 = 0.3;
+pub const SECONDS_EACH: f64 = 0.3;
 
 #[derive(Args)]
 pub struct VersusArguments {

@@ -45,6 +45,8 @@ pub struct Chart {
     pub about: String,
     /// On which machine, and when.
     pub origin: String,
+    /// The titles of panels that lie side by side, each with its middle, from 0 to 1.
+    pub headings: Vec<(f64, &'static str)>,
     pub x: Axis,
     pub y: Axis,
     pub series: Vec<Series>,
@@ -115,6 +117,9 @@ impl Chart {
         on.text(&self.title, 20, (MARGIN, 26), HPos::Left, BLACK)?;
         on.text(&self.about, 14, (MARGIN, 50), HPos::Left, GREY)?;
         self.draw_axes(&mut on)?;
+        for (at, heading) in &self.headings {
+            on.text(heading, 16, (across(*at), TOP - 14), HPos::Center, BLACK)?;
+        }
         for series in &self.series {
             let colour = LINES[series.colour % LINES.len()];
             let places = series.points.iter().map(|it| (across(it.0), up(it.1)));
@@ -256,6 +261,7 @@ mod tests {
             title: String::new(),
             about: String::new(),
             origin: String::new(),
+            headings: Vec::new(),
             x: axis(),
             y: axis(),
             series: series.collect(),

@@ -6,6 +6,7 @@
 
 mod chart;
 mod glyphs;
+mod sweep;
 
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,7 @@ use crate::presets::Preset;
 use crate::report::{Report, grouped};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
+pub use sweep::draw_sweep;
 
 /// Percentiles drawn: up to one in a million.
 const NINES_MAX: f64 = 6.0;
@@ -72,6 +74,7 @@ pub fn draw_scaling(name: &Path, formats: Formats, curves: Vec<Curve>) -> Result
         title: "records per second by partitions".to_string(),
         about: "the same load over more and more partitions".to_string(),
         origin: machine_and_date(),
+        headings: Vec::new(),
         x: Axis {
             label: "partitions",
             ticks: x_ticks.collect(),
@@ -102,6 +105,34 @@ pub fn with_suffix(name: &Path, suffix: &str) -> PathBuf {
     file.into()
 }
 
+/// A logarithmic scale between two powers of ten, from 1 up.
+struct Decades {
+    low: f64,
+    span: f64,
+}
+
+impl Decades {
+    fn around(values: impl Iterator<Item = f64> + Clone) -> Self {
+        let most = values.clone().fold(1.0, f64::max);
+        let low = values.fold(most, f64::min).max(1.0).log10().floor();
+        let span = ((most.log10() + 1e-9).ceil() - low).max(1.0);
+        Self { low, span }
+    }
+
+    /// Where a value lies, from 0 to 1.
+    fn share(&self, value: f64) -> f64 {
+        (value.max(1.0).log10() - self.low) / self.span
+    }
+
+    /// One tick for each power of ten. `label` takes its exponent.
+    fn ticks(&self, label: fn(f64) -> String) -> Vec<(f64, String)> {
+        let decades = (0..=self.span as i32).map(f64::from);
+        decades
+            .map(|at| (at / self.span, label(self.low + at)))
+            .collect()
+    }
+}
+
 fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Chart {
     let lines: Vec<(String, Vec<(f64, f64)>)> = reports
         .iter()
@@ -111,34 +142,26 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
         .collect();
     let values = || lines.iter().flat_map(|line| &line.1);
     let nines = values().map(|it| it.0).fold(1.0, f64::max).ceil();
-    let least = values().map(|it| it.1).fold(f64::INFINITY, f64::min);
-    let most = values().map(|it| it.1).fold(1.0, f64::max);
-    // Of no runs there is no least.
-    let least = least.min(most);
-    let (low, high) = (least.max(1.0).log10().floor(), (most.log10() + 1e-9).ceil());
-    let span = (high - low).max(1.0);
+    let latencies = Decades::around(values().map(|it| it.1));
     let marks = ["0%", "90%", "99%", "99.9%", "99.99%", "99.999%", "99.9999%"];
     let x_ticks = marks
         .iter()
         .enumerate()
         .map(|(at, mark)| (at as f64 / nines, mark.to_string()));
-    let y_ticks =
-        (0..=span as i32).map(|at| (f64::from(at) / span, microseconds(low + f64::from(at))));
     Chart {
         title: format!("{title}: latency by percentile"),
         about: String::new(),
         origin: machine_and_date(),
+        headings: Vec::new(),
         x: Axis {
             label: "percentile",
             ticks: x_ticks.filter(|it| it.0 <= 1.0).collect(),
         },
         y: Axis {
             label: "latency",
-            ticks: y_ticks.collect(),
+            ticks: latencies.ticks(microseconds),
         },
-        series: series(lines, |(nine, us)| {
-            (nine / nines, (us.max(1.0).log10() - low) / span)
-        }),
+        series: series(lines, |(nine, us)| (nine / nines, latencies.share(us))),
     }
 }
 
@@ -189,6 +212,7 @@ fn throughput_chart(title: &str, reports: &[Report]) -> Chart {
         title: format!("{title}: records per second over time"),
         about: String::new(),
         origin: machine_and_date(),
+        headings: Vec::new(),
         x: Axis {
             label: "since the run began",
             ticks: x_ticks.collect(),

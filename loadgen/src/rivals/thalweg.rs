@@ -22,6 +22,8 @@ pub struct Thalweg {
     pub cache_bytes: Option<String>,
     /// `listener-layout`; its own default if not given.
     pub layout: Option<&'static str>,
+    /// Topics are acknowledged before they are flushed, unless they ask otherwise.
+    pub is_relaxed: bool,
     /// None: a node by itself.
     pub seat: Option<Seat>,
 }
@@ -60,6 +62,12 @@ impl Thalweg {
         }
         if let Some(layout) = self.layout {
             command.args(["--listener-layout", layout]);
+        }
+        if self.is_relaxed {
+            command.args([
+                "--override",
+                &format!("log.flush.interval.messages={}", i64::MAX),
+            ]);
         }
         if let Some(seat) = &self.seat {
             command.args(["--node-id", &seat.node.to_string()]);
