@@ -250,6 +250,11 @@ impl Connection {
         bytes
     }
 
+    /// When it last sent or received anything. None before its first whole request.
+    pub fn last_active(&self) -> Option<Ticks> {
+        self.last_active
+    }
+
     /// Requests in flight: received, and their replies not handed to the driver.
     pub fn in_flight(&self) -> usize {
         self.slots.len() + self.unacknowledged

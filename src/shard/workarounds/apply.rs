@@ -10,11 +10,13 @@
 //! which grows to 10 s over a few restarts.
 
 use super::Workaround;
+use super::disconnect::Activity;
 use crate::base::{NodeId, Span, Ticks};
 use crate::cluster::PartitionPlace;
 use crate::runtime::ConnectionId;
 use crate::shard::config::address::Endpoint;
 use crate::shard::machine::Shard;
+use crate::shard::message::RequestContext;
 use crate::shard::timers::Timer;
 use crate::wire::messages::MetadataResponse;
 
@@ -46,13 +48,34 @@ impl Shard {
     /// Once per turn: closes the scheduled connections that are due.
     pub(in crate::shard) fn disconnect_due_clients(&mut self) {
         let (connections, now) = (&self.clients.connections, self.turn.now.ticks);
-        let is_busy = |id| connections.get(id).is_some_and(|it| !it.awaits_only_data());
-        for id in self.requests.disconnects.take_due(now, is_busy) {
-            if let Some(client) = self.clients.connections.get_mut(id) {
-                client.end_gently();
-                self.clients.connections.touch(id);
-                self.end_fetches_of(id);
-            }
+        let activity = |id| {
+            let activity = connections.get(id).map(|it| Activity {
+                is_busy: !it.awaits_only_data(),
+                last_active: it.last_active().filter(|_| it.waiting_fetches.is_empty()),
+            });
+            activity.unwrap_or_default()
+        };
+        for id in self.requests.disconnects.take_due(now, activity) {
+            self.disconnect(id);
+        }
+    }
+
+    /// Closes the connection after the responses to its earlier requests, and drops this one.
+    #[cold]
+    pub(in crate::shard) fn disconnect_at(&mut self, request: RequestContext) {
+        let id = request.connection;
+        if let (Some(client), Some(slot)) = (self.clients.connections.get_mut(id), request.slot) {
+            client.slots.fill(slot, Vec::new());
+        }
+        self.requests.disconnects.cancel(id);
+        self.disconnect(id);
+    }
+
+    fn disconnect(&mut self, id: ConnectionId) {
+        if let Some(client) = self.clients.connections.get_mut(id) {
+            client.end_gently();
+            self.clients.connections.touch(id);
+            self.end_fetches_of(id);
         }
     }
 

@@ -70,8 +70,11 @@ impl Shard {
         mut context: RequestContext,
         request: ProduceRequest,
     ) {
+        let disconnects = &self.requests.disconnects;
         if request.acks == 0 {
             self.expect_no_reply(&mut context);
+        } else if disconnects.is_due_at_produce(context.connection, self.turn.now.ticks) {
+            return self.disconnect_at(context);
         }
         let timeout = Span::millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let until = self.turn.now.ticks + timeout;

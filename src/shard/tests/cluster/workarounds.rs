@@ -4,10 +4,10 @@
 use super::handover::{introduce, introduce_as};
 use super::{Cluster, End, NODES, Reply};
 use crate::base::{NodeId, Span};
-use crate::shard::tests::name;
+use crate::shard::tests::{batch_of, name, produce_of};
 use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{FetchRequest, MetadataRequest, MetadataResponse};
+use crate::wire::messages::{FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest};
 
 /// One partition, its leader, and a client of another node.
 fn begin(seed: u64) -> (Cluster, usize, End) {
@@ -203,6 +203,43 @@ fn a_silent_node_is_not_listed_however_late_a_disconnected_client_asks() {
         assert!(waited < Span::millis(1_900), "seed {seed}: {waited:?}");
         assert!(cluster.closed.contains(&second), "seed {seed}");
         assert!(!cluster.closed.contains(&again), "seed {seed}");
+    }
+}
+
+/// Only after a failed Produce does librdkafka repeat a Metadata request that the silent node got.
+#[test]
+fn a_producer_is_disconnected_at_a_request_which_is_not_appended() {
+    for (seed, pause_ms) in (0..).zip([1, 50, 130, 400]) {
+        let mut cluster = Cluster::formed(seed);
+        cluster.create_topic(0, "t", 1);
+        let leader = cluster.leader(0, "t", 0).expect("it is led");
+        let client = connect(&mut cluster, leader);
+        let request = produce_of("t", 0, 1, batch_of(b"x"));
+
+        cluster.cut_off((leader + 1) % NODES);
+        let mut acknowledged = 0;
+        let mut asked = cluster.ask_on(client, &request, 9);
+        loop {
+            match cluster.reply::<ProduceRequest>(asked) {
+                Reply::Pending => cluster.pass(Span::millis(1)),
+                Reply::Lost => break,
+                Reply::Came(reply) => {
+                    let code = reply.responses[0].partition_responses[0].error_code;
+                    acknowledged += i64::from(code == 0);
+                    assert!(acknowledged < 5_000, "seed {seed}: never closed");
+                    cluster.pass(Span::millis(pause_ms));
+                    assert!(
+                        !cluster.closed.contains(&client),
+                        "seed {seed}: closed while idle"
+                    );
+                    asked = cluster.ask_on(client, &request, 9);
+                }
+            }
+        }
+
+        let retried = cluster.ask(leader, &request, 9);
+        let offset = retried.responses[0].partition_responses[0].base_offset;
+        assert_eq!(offset, acknowledged, "seed {seed}");
     }
 }
 
