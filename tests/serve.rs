@@ -215,6 +215,8 @@ fn without_io_uring_data_is_as_intact() {
 fn what_was_acknowledged_unflushed_is_intact_after_a_kill_too() {
     let relaxed = ["--override", "log.flush.interval.messages=1000000"];
     check_intact("serve-relaxed", &relaxed);
+    let threads = [&relaxed[..], &["--driver", "threads"]].concat();
+    check_intact("serve-relaxed-threads", &threads);
 }
 
 #[test]

@@ -28,6 +28,7 @@ const KINDS: &[&str] = &[
     "disk: sector spoilt",
     "disk: short write",
     "disk: slow",
+    "disk: write buffer written",
     "disk: write error",
     "network: half close",
     "network: reset",

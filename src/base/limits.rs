@@ -53,6 +53,16 @@ pub const UNFLUSHED_BYTES_MAX: ByteCount = ByteCount::mib(128);
 /// Written data is flushed after one second at the latest, whatever `flush.ms` says.
 pub const UNFLUSHED_WAIT_MAX: Span = Span::seconds(1);
 
+/// The length of a shard's write buffer. The kernel writes all of it back about twice a minute.
+pub const WRITE_BUFFER_BYTES: ByteCount = ByteCount::mib(2);
+
+/// Larger relaxed entries are not copied to the write buffer. Their direct write has little
+/// padding, and two more copies would cost throughput.
+pub const BUFFERED_ENTRY_BYTES_MAX: ByteCount = ByteCount::kib(32);
+
+/// How long a write group stays open if all its entries are acknowledged from the write buffer.
+pub const RELAXED_LINGER: Span = Span::millis(20);
+
 /// A journal with nothing more to write adds an empty write group after this time. It says on disk
 /// that all before it was flushed.
 pub const JOURNAL_SEAL_WAIT: Span = Span::millis(50);

@@ -25,6 +25,10 @@ static WRITTEN: Metric = Metric::counter(
     "Bytes of the write groups, headers and padding included; over groups_total it is their mean \
      size.",
 );
+static BUFFERED: Metric = Metric::counter(
+    "thalweg_journal_buffered_entries_total",
+    "Batches of relaxed topics that were copied to the write buffer in the page cache.",
+);
 static HITS: Metric = Metric::counter(
     "thalweg_cache_hits_total",
     "Reads that were answered from memory alone.",
@@ -65,6 +69,7 @@ impl Journal {
         whole(&ENTRIES, counts.entries);
         whole(&STAGED, counts.staged.0);
         whole(&WRITTEN, counts.written.0);
+        whole(&BUFFERED, self.stored_copy().0);
         whole(&HITS, self.reads.hits);
         whole(&MISSES, self.reads.misses);
         whole(&CACHE, self.writer.cache.bytes());

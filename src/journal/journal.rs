@@ -12,8 +12,9 @@ use crate::journal::read::plan::Asked;
 use crate::journal::read::reads::Reads;
 use crate::journal::recovery::boot::BootReader;
 use crate::journal::recovery::recover::recover;
+use crate::journal::write::buffer::CopyNumber;
 use crate::journal::write::writer::{REMOVALS_SHARE, Start, Writer};
-use crate::runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace};
+use crate::runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace, FileId};
 
 use super::damage::{Damage, LostRange};
 use super::entry::{Entry, Index, Placed, Sequence, Slice, StreamId};
@@ -75,8 +76,13 @@ impl Journal {
             saved_from: found.saved_from,
             is_damaged: !found.damage.is_empty(),
         };
+        let mut writer = Writer::new(settings, pool, start, now);
+        if let Some(entries) = found.buffered {
+            writer.append_recovered(&entries, directory, replay)?;
+            directory.remove(FileId::WRITE_BUFFER)?;
+        }
         Ok(Self {
-            writer: Writer::new(settings, pool, start, now),
+            writer,
             reads: Reads::new(settings),
             cleaner: Cleaner::default(),
             scrub: Scrub::default(),
@@ -154,6 +160,23 @@ impl Journal {
     /// O_DSYNC) or needs a flush after it. For benches; the defaults stand in `limits`.
     pub fn tune(&mut self, groups_in_flight: usize, writes_durable: bool) {
         self.writer.tune(groups_in_flight, writes_durable);
+    }
+
+    /// Lets relaxed entries be acknowledged from the page cache: see `last_copy`.
+    pub(crate) fn enable_write_buffer(&mut self) {
+        self.writer.enable_write_buffer();
+    }
+
+    /// Returns the copy of the entry that was just staged, if it has one in the write buffer. The
+    /// entry survives a kill once `stored_copy` has reached that, or once its group is written.
+    pub(crate) fn last_copy(&self) -> Option<CopyNumber> {
+        self.writer.relaxed.as_ref()?.last_copy
+    }
+
+    /// Returns the last copy in the write buffer that the kernel has.
+    pub(crate) fn stored_copy(&self) -> CopyNumber {
+        let relaxed = self.writer.relaxed.as_ref();
+        relaxed.map_or(CopyNumber(0), |it| it.buffer.stored())
     }
 
     /// Gives the entry its place before any I/O happens.
@@ -296,6 +319,9 @@ impl Journal {
             return;
         }
         if !writer.is_closing() {
+            if let Some(relaxed) = &mut writer.relaxed {
+                relaxed.buffer.end_turn(tickets, disk);
+            }
             self.cleaner.sweep(writer, reads);
             writer.checkpoint(snapshots);
             writer.write_footer(tickets, disk);

@@ -22,7 +22,8 @@
 //! | footer | a sealed segment's index, on disk behind its last group; read 16 pages at a time |
 //! | seal | to end a group or a segment; also the empty group that is written at rest |
 //! | claim | "flushed up to here", as a later group or the superblock says |
-//! | relaxed | acknowledged when written, before the flush: `Entry::flush_within` |
+//! | relaxed | acknowledged before the flush, once it survives a kill: `Entry::flush_within` |
+//! | write buffer | a file in the page cache, with copies of the newest relaxed entries |
 //! | horizon | the first place that readers may not see yet |
 //! | book | which stream has what in which segment |
 //! | shelf | the book and the cache, lent to readers for one call |
@@ -83,3 +84,4 @@ pub use requests::{
     Extent, PASSING, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest,
     Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, VERIFY,
 };
+pub(crate) use write::buffer::CopyNumber;

@@ -224,7 +224,10 @@ impl Partitions {
             bytes: batch.bytes.len() as u32,
             token,
         };
-        self.pending.push_of(partition.set(), pending, relaxed);
+        match journal.last_copy() {
+            Some(copy) => self.pending.push_copied(copy, pending),
+            None => self.pending.push_of(partition.set(), pending, relaxed),
+        }
         Ok(Append::Done(Appended {
             base_offset,
             log_append_time: stamped.append_time(),
@@ -302,7 +305,9 @@ impl Partitions {
     pub fn settle(&mut self, journal: &Journal, settled: &mut Settled) {
         let (flushed, written) = (journal.flushed(), journal.written());
         self.pending.take_trusting(flushed, &mut settled.acked);
-        while let Some(pending) = self.pending.pop(flushed, written) {
+        while let Some(pending) = (self.pending.pop(flushed, written))
+            .or_else(|| self.pending.pop_copied(journal.stored_copy(), written))
+        {
             settled.acked.extend(pending.token);
             let Some(partition) = self.find_mut(pending.stream) else {
                 continue;

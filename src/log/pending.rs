@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::offset::{AckToken, Offset};
 use super::replicated::SetNumber;
-use crate::journal::{Sequence, StreamId};
+use crate::journal::{CopyNumber, Sequence, StreamId};
 
 /// A change that takes effect once its group is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,13 +64,15 @@ struct Trusting {
 }
 
 /// What waits for the flush, for the write, or for enough replicas: a queue each, in the order of
-/// groups. The first two are bounded by what the journal lets be staged.
+/// groups. The first three are bounded by what the journal lets be staged.
 #[derive(Debug, Default)]
 pub(super) struct PendingQueue {
     /// Wait for the flush.
     strict: VecDeque<Pending>,
     /// Wait for the end of the write (`flush.messages`, `flush.ms`).
     relaxed: VecDeque<Pending>,
+    /// Wait until the write buffer has this copy, or else for the end of the write.
+    copied: VecDeque<(CopyNumber, Pending)>,
     /// Wait until enough replicas hold them.
     sets: BTreeMap<SetNumber, SetQueue>,
     /// False only if nothing in `sets` is due. It saves a scan of them in every turn.
@@ -184,31 +186,48 @@ impl PendingQueue {
         queue.push_back(pending);
     }
 
+    /// A relaxed change that has a copy in the write buffer.
+    pub fn push_copied(&mut self, copy: CopyNumber, pending: Pending) {
+        self.copied.push_back((copy, pending));
+    }
+
+    /// Returns the next change with a copy that survives a kill by now.
+    pub fn pop_copied(&mut self, stored: CopyNumber, written: Sequence) -> Option<Pending> {
+        let copied = &mut self.copied;
+        let first = copied.pop_front_if(|(copy, it)| *copy <= stored || it.group <= written);
+        first.map(|(_, pending)| pending)
+    }
+
     /// `token` waits, too, for the batch that ends at `end` of `stream`. False: none is on its way.
     pub fn join(&mut self, stream: StreamId, end: Offset, token: Option<AckToken>) -> bool {
+        // A new leader has one entry for everything that it found of a partition.
+        let covers = |pending: &Pending| pending.stream == stream && pending.end >= end;
+        // The last group in the queue and not that of the original, so that groups stay in order: a
+        // repetition may wait a moment longer than it must.
+        let behind = |last: &Pending| Pending {
+            group: last.group,
+            stream,
+            end: Offset(0),
+            bytes: 0,
+            token,
+        };
         let sets = self.sets.values_mut().map(|set| &mut set.waiting);
         for queue in [&mut self.strict, &mut self.relaxed]
             .into_iter()
             .chain(sets)
         {
-            // A new leader has one entry for everything that it found of a partition.
-            let mut all = queue.iter().rev();
-            if !all.any(|pending| pending.stream == stream && pending.end >= end) {
-                continue;
-            }
-            // The last group in the queue and not that of the original, so that groups stay in
-            // order: a repetition may wait a moment longer than it must.
-            if let Some(last) = queue.back().copied() {
-                let (end, bytes) = (Offset(0), 0);
-                queue.push_back(Pending {
-                    end,
-                    bytes,
-                    token,
-                    stream,
-                    ..last
-                });
+            if let Some(last) = queue.back()
+                && queue.iter().rev().any(covers)
+            {
+                queue.push_back(behind(last));
                 return true;
             }
+        }
+        if let Some((copy, last)) = self.copied.back()
+            && self.copied.iter().any(|(_, pending)| covers(pending))
+        {
+            self.copied.push_back((*copy, behind(last)));
+            return true;
         }
         false
     }
@@ -242,6 +261,7 @@ impl PendingQueue {
         let trusting = std::mem::take(&mut self.trusting);
         strict
             .chain(relaxed)
+            .chain(self.copied.drain(..).map(|(_, pending)| pending))
             .chain(sets)
             .filter_map(|pending| pending.token)
             .chain(trusting.into_iter().map(|it| it.token))

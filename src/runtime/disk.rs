@@ -33,6 +33,12 @@ use crate::base::{ByteCount, Position};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId(pub u32);
 
+impl FileId {
+    /// The file `write-buffer`, which `Directory::list` omits. It is written through the page
+    /// cache, at any position and length, and is never flushed.
+    pub(crate) const WRITE_BUFFER: Self = Self(u32::MAX);
+}
+
 /// The machine's name for one disk operation; unique among those under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
@@ -87,6 +93,7 @@ impl DiskOp {
     /// A bug of the machine, which direct I/O would refuse and the page cache would not see.
     pub(super) fn assert_aligned(&self) {
         let (at, length) = match self {
+            Self::Write { file, .. } if *file == FileId::WRITE_BUFFER => return,
             Self::Write { at, data, .. } => (at.0, data.len() as u64),
             Self::Read { at, length, .. } => (at.0, length.0),
             Self::Flush { .. }
@@ -146,6 +153,11 @@ impl DiskError {
     /// sums). Other places may be as good as ever.
     pub fn is_medium(&self) -> bool {
         matches!(self.errno, 5 | 61 | 74 | 84)
+    }
+
+    /// True for ENOENT.
+    pub(crate) fn is_missing_file(&self) -> bool {
+        self.errno == 2
     }
 }
 

@@ -59,6 +59,9 @@ impl Shard {
             partitions.track_damage();
         }
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
+        if config.cluster.is_none() {
+            journal.enable_write_buffer();
+        }
         partitions.note_damage(&journal);
         // Without them, the high watermarks are unknown until the replicas have been compared.
         let saved = read_committed(&mut journal, boot.directory).unwrap_or_default();

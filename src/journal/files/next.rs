@@ -11,7 +11,7 @@ use crate::journal::index::book::Tail;
 use crate::journal::requests::Settings;
 use crate::journal::tickets::Tickets;
 use crate::runtime::{
-    BlockPool, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket,
+    BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket,
 };
 
 use super::spares::{Spare, Spares};
@@ -322,21 +322,35 @@ impl Files {
         tickets: &mut Tickets,
         disk: &mut Vec<DiskOp>,
     ) {
-        let whole = self.segment_bytes;
-        let (file, length) = match self.spares.take() {
-            Some(Spare::Used(file)) => (file, used_head(whole)),
-            Some(Spare::Found(file)) => (file, whole),
-            None => {
-                self.next_file += 1;
-                (FileId(self.next_file - 1), whole)
-            }
-        };
+        let (file, length) = self.choose_file();
         let ticket = self.begin(purpose(file), tickets);
         disk.push(DiskOp::Prepare {
             ticket,
             file,
             length,
         });
+    }
+
+    /// Prepares the next segment's file while the journal opens.
+    pub fn prepare_at_boot(&mut self, directory: &mut dyn Directory) -> Result<(), DiskError> {
+        let (file, length) = self.choose_file();
+        directory.prepare(file, length)?;
+        self.zeroing.ready(file);
+        self.next = Next::Ready(file);
+        Ok(())
+    }
+
+    /// Returns the file for another segment, and how much of it must be prepared.
+    fn choose_file(&mut self) -> (FileId, ByteCount) {
+        let whole = self.segment_bytes;
+        match self.spares.take() {
+            Some(Spare::Used(file)) => (file, used_head(whole)),
+            Some(Spare::Found(file)) => (file, whole),
+            None => {
+                self.next_file += 1;
+                (FileId(self.next_file - 1), whole)
+            }
+        }
     }
 
     fn remove_spare(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {

@@ -4,6 +4,7 @@
 //! Must not know: I/O, memory, which of the bytes are current.
 //! May use: the plain words of the room (`entry`, `error`, `requests`).
 
+pub mod buffered;
 pub mod group;
 pub mod pages;
 pub mod superblock;

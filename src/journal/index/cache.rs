@@ -137,7 +137,9 @@ impl PageCache {
 pub struct Shelf<'a> {
     pub book: &'a mut Book,
     pub cache: &'a Cache,
-    /// Rows from here on can not be read yet: their group is open.
+    /// Where the open group begins. Its rows cannot be read, except from `open`.
     pub horizon: SegmentPosition,
+    /// The bytes of the open group so far, if some of its entries may be acknowledged already.
+    pub open: &'a [u8],
     pub incarnation: u64,
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::journal::entry::{Index, StreamId, Term};
+use crate::journal::entry::{Index, Sequence, StreamId, Term};
 use crate::journal::format::group::{Kind, ROW_BYTES, Row};
 use crate::journal::format::pages::RunId;
 
@@ -33,6 +33,9 @@ pub struct Stream {
     /// joined (`joining`), or that were cut: their footers do not tell what of the stream is kept
     /// there.
     pub left_below: u32,
+    /// The last write group of this process that changed the stream's range without a copy in the
+    /// write buffer.
+    pub uncopied_in: Sequence,
     /// Ordered by index; without overlap. Each ends above `first`: the cleaner reads from there.
     pub parts: Vec<Part>,
 }
@@ -49,6 +52,7 @@ impl Stream {
             moved_run: NONE,
             saved_in: 0,
             left_below: 0,
+            uncopied_in: Sequence(0),
             parts: Vec::new(),
         }
     }

@@ -29,6 +29,11 @@ impl Reads {
         for place in rows {
             let source = match shelf.cache.get(place.start(), place.row.length) {
                 Some(bytes) => Source::Memory(bytes),
+                // The open group still changes, so its memory cannot be shared.
+                None if place.start() >= shelf.horizon => {
+                    let payload = &shelf.open[(place.at - shelf.horizon.at) as usize..];
+                    Source::Memory(payload[..place.row.length as usize].to_vec().into())
+                }
                 // The cleaner passes once, too, and its segments are freed: a window would help no
                 // other reader.
                 None if matches!(token, CLEANING | PASSING) => {

@@ -123,6 +123,8 @@ impl Reads {
         if token == ROWS_ONLY {
             // The rows of the open group are in the index already.
             horizon.at = u32::MAX;
+        } else if !shelf.open.is_empty() && !matches!(token, CLEANING | VERIFY | SCRUB) {
+            horizon.at += shelf.open.len() as u32;
         }
         loop {
             let view = View {

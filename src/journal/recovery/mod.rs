@@ -7,6 +7,7 @@
 //! Begin at `recover`, then `torn`: which bad group was never acknowledged, and which is damage.
 
 pub mod boot;
+pub mod buffered;
 pub mod look;
 pub mod losses;
 pub mod numbering;

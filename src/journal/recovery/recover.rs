@@ -18,6 +18,7 @@ use crate::journal::requests::{Replay, Settings};
 use crate::runtime::disk::Found as FoundFile;
 use crate::runtime::{BlockPool, Directory, FileId};
 
+use super::buffered::{BufferedEntries, read_write_buffer};
 use super::numbering::{number_files, number_fronts};
 use super::rebuild::Rebuild;
 use super::scan::{Item, Reader, Wanted, group_at, scan};
@@ -44,6 +45,8 @@ pub struct Recovered {
     pub footers_due: Vec<u32>,
     pub next_segment: u32,
     pub next_file: u32,
+    /// What the write buffer has beyond the log. None: there is no such file.
+    pub buffered: Option<BufferedEntries>,
 }
 
 /// What recovery works with.
@@ -109,6 +112,7 @@ pub fn recover(
     let mut recovery = Recovery::new(settings, directory, pool)?;
     let mut superblock = recovery.superblock()?;
     let mut log = recovery.find_log(&mut superblock)?;
+    let buffered = read_write_buffer(recovery.directory, settings.incarnation, &log)?;
     let Rebuilt {
         mut book,
         damage,
@@ -126,6 +130,7 @@ pub fn recover(
         saved_from: recovery.saved_from,
         damage,
         lost_indexes,
+        buffered,
     })
 }
 

@@ -140,7 +140,26 @@ impl Appender {
             .map_or(0, |chunk| chunk.limit - chunk.block.filled())
     }
 
-    fn open_bytes(&self) -> usize {
+    /// Returns the open group up to the end of its last payload.
+    pub fn open_payloads(&mut self) -> &[u8] {
+        let chunk = self.chunk.as_mut();
+        chunk.map_or(&[], |chunk| &chunk.block.spare()[..self.filled])
+    }
+
+    /// As in `Entry`, of the most urgent row of the open group.
+    pub fn flush_within(&self) -> Option<Span> {
+        self.flush_within
+    }
+
+    /// Deducts the time for which the open group has lingered from the time until its flush.
+    pub fn flush_sooner(&mut self, lingered: Span) {
+        if let Some(within) = &mut self.flush_within {
+            within.0 = within.0.saturating_sub(lingered.0);
+        }
+    }
+
+    /// Returns the length that the open group would have if it were sealed now.
+    pub fn open_bytes(&self) -> usize {
         group_bytes(
             self.filled.max(HEADER_BYTES) - HEADER_BYTES,
             self.rows as usize,

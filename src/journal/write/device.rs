@@ -56,7 +56,7 @@ impl Writer {
         }
     }
 
-    /// Seals the open group if it has rows, or if there was nothing to write for a while.
+    /// Seals the open group if it has rows that are due, or if nothing was to write for a while.
     fn seal_if_due(&mut self, now: Now) -> bool {
         if self.appender.is_empty() {
             let due = self.unsealed && (self.is_idle(now) || self.closing);
@@ -68,6 +68,8 @@ impl Writer {
                 self.unsealed = false;
                 return false;
             }
+        } else if self.lingers(now.ticks) {
+            return false;
         }
         self.seal_group();
         true
@@ -152,7 +154,7 @@ impl Writer {
     /// Zeroes ahead of the tail, while the device has little else to do.
     pub fn write_zeroes(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let tail = self.appender.tail();
-        if self.closing || !self.files.may_owe_zeroes(tail) {
+        if self.closing || !self.files.may_owe_zeroes(tail) || self.is_only_buffering() {
             return;
         }
         let beside = (!self.is_still()).then(|| self.appender.largest_group());
@@ -164,6 +166,7 @@ impl Writer {
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         let ticket = done.ticket;
         match self.under_way.remove(&ticket) {
+            None if (self.relaxed.as_mut()).is_some_and(|it| it.buffer.completed(&done)) => return,
             None => {
                 let left = self.files.completed(now, done);
                 assert!(left.is_none(), "an operation ended that was never begun");

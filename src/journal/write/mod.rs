@@ -7,14 +7,17 @@
 //!
 //! Begin at `Writer::put`, which copies the entry; `device` has its write and its flush.
 //! `Appender::begin_write` decides whether a write is durable by itself, and `Unflushed::is_due`
-//! when those that are not get a flush of their own.
+//! when those that are not get a flush of their own. `buffer` and `relaxed` acknowledge relaxed
+//! entries before their group is written.
 
+pub mod buffer;
 pub mod checkpoint;
 pub mod writer;
 
 mod appender;
 mod device;
 mod footer;
+mod relaxed;
 mod sealed;
 mod states;
 mod unflushed;

@@ -16,6 +16,7 @@ use crate::runtime::{BlockPool, DiskError, FileId, Ticket};
 use super::appender::{Appender, Room, Shape};
 use super::checkpoint::Checkpoints;
 use super::footer::Footers;
+use super::relaxed::Relaxed;
 
 /// Without a next segment, 1/32 of the open one is reserved for trims, drops and checkpoints.
 pub const REMOVALS_SHARE: usize = 32;
@@ -72,6 +73,8 @@ pub struct Writer {
     pub cache: Cache,
     pub files: Files,
     pub(super) appender: Appender,
+    /// None: relaxed entries are acknowledged when their group is written.
+    pub relaxed: Option<Relaxed>,
     pub checkpoints: Checkpoints,
     pub(super) footers: Footers,
     pub superblock: Superblock,
@@ -133,6 +136,7 @@ impl Writer {
             cache: Cache::default(),
             files: Files::new(&settings, start.files, now.ticks),
             appender: Appender::new(shape, start.superblock.version, pool.clone(), start.tail),
+            relaxed: None,
             checkpoints,
             footers: Footers::new(start.footers_due),
             superblock: start.superblock,
@@ -178,6 +182,7 @@ impl Writer {
         self.counts.staged.0 += u64::from(row.length);
         let tail = self.appender.tail();
         self.book.place(tail.segment, row, at);
+        self.buffer_row(row, [head, body], flush_within.is_some());
         Ok(Placed {
             group: tail.sequence,
         })
@@ -206,7 +211,17 @@ impl Writer {
         if !self.files.has_prepared(Need::Data) {
             reserve += self.kept_for_removals(need, length, reserve)?;
         }
-        let mut room = self.appender.room(length, reserve);
+        self.move_to(self.appender.room(length, reserve), length, need)
+    }
+
+    /// Begins the group, chunk or segment that `room` names, for a payload of `length` bytes.
+    #[inline]
+    pub(super) fn move_to(
+        &mut self,
+        mut room: Room,
+        length: usize,
+        need: Need,
+    ) -> Result<(), JournalError> {
         if room == Room::ThisGroup {
             return Ok(());
         }
@@ -296,8 +311,14 @@ impl Writer {
 
     /// All that answers come from, for the time of one call.
     pub fn shelf(&mut self) -> Shelf<'_> {
+        let has_copies = self.relaxed.is_some() && self.has_open_rows();
         Shelf {
             horizon: self.horizon(),
+            open: if has_copies {
+                self.appender.open_payloads()
+            } else {
+                &[]
+            },
             book: &mut self.book,
             cache: &self.cache,
             incarnation: self.settings.incarnation,
@@ -413,7 +434,8 @@ impl Writer {
 
     /// See `Journal::at_rest`; reads aside.
     pub fn is_at_rest(&self) -> bool {
-        let is_busy = !self.under_way.is_empty() || self.files.is_busy();
+        let is_buffering = self.relaxed.as_ref().is_some_and(|it| it.buffer.is_busy());
+        let is_busy = !self.under_way.is_empty() || self.files.is_busy() || is_buffering;
         let is_closed_if_asked = self.closed || !self.closing;
         let is_done = self.is_drained() && !self.unsealed && is_closed_if_asked;
         !is_busy && (self.failure.is_some() || is_done)
@@ -435,6 +457,8 @@ impl Writer {
         let idle = self.idle_since + JOURNAL_SEAL_WAIT;
         let flush = flush.map(|at| if self.is_still() { at.min(idle) } else { at });
         let seal = (self.is_drained() && self.unsealed).then_some(idle);
-        Ticks::earliest([flush, seal])
+        // If that time has passed, the group waits for the device, whose completion brings a turn.
+        let write = self.lingers_until().filter(|until| *until > self.now);
+        Ticks::earliest([flush, seal, write])
     }
 }

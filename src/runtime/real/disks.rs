@@ -9,7 +9,7 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 
-use super::files::{Files, Home};
+use super::files::{Files, Home, failed};
 use super::helper::Job;
 use super::patience::Wait;
 use super::ring::{Completion, Ring, Tag, Transfer, TransferKind, Until};
@@ -147,6 +147,13 @@ impl Disks {
         let (ticket, file, at, kind) = match op {
             DiskOp::Write {
                 ticket,
+                file: FileId::WRITE_BUFFER,
+                at,
+                data,
+                ..
+            } => return self.write_buffered(local, ticket, at, &data),
+            DiskOp::Write {
+                ticket,
                 file,
                 at,
                 data,
@@ -187,6 +194,17 @@ impl Disks {
                 self.ended.push_back((local, DiskDone { ticket, result }));
             }
         }
+    }
+
+    /// Writes to the page cache on the core itself. That takes microseconds, whereas io_uring hands
+    /// a buffered write on ext4 to a worker thread.
+    fn write_buffered(&mut self, local: usize, ticket: Ticket, at: Position, data: &[u8]) {
+        let file = FileId::WRITE_BUFFER;
+        let written = self.shards[local].get(file, false).and_then(|open| {
+            system::write_at(&open, data, at.0).map_err(|errno| failed("write", file, errno))
+        });
+        let result = written.map(|()| DiskOutput::Written(ByteCount(data.len() as u64)));
+        self.ended.push_back((local, DiskDone { ticket, result }));
     }
 
     #[cfg(any(test, feature = "faults"))]

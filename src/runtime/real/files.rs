@@ -52,11 +52,15 @@ impl Home {
     }
 
     pub(super) fn path_of(&self, file: FileId) -> PathBuf {
+        if file == FileId::WRITE_BUFFER {
+            return self.path.join("write-buffer");
+        }
         self.path.join(format!("{:08}.journal", file.0))
     }
 
     pub(super) fn open_file(&self, file: FileId, create: bool) -> Result<File, DiskError> {
-        let direct = if self.buffered { 0 } else { libc::O_DIRECT };
+        let is_buffered = self.buffered || file == FileId::WRITE_BUFFER;
+        let direct = if is_buffered { 0 } else { libc::O_DIRECT };
         OpenOptions::new()
             .read(true)
             .write(true)
@@ -103,7 +107,8 @@ impl Home {
         let fail = |call| move |error: std::io::Error| failed(call, file, system::errno_of(&error));
         let held = opened.metadata().map_err(fail("fstat"))?.len();
         // The front of a file is written over where it lies; a whole one is made anew.
-        let written = if held > length.0 {
+        // The write buffer gets its pages now, so that no core waits for their allocation.
+        let written = if held > length.0 || file == FileId::WRITE_BUFFER {
             write_zeroes_by_hand(&opened, length.0).map(|()| true)
         } else {
             let mut left = held;

@@ -137,8 +137,12 @@ impl Shim {
             return Verdict::Answer(done(ticket, Err(DiskError { at, ..error })));
         }
         let written = DiskOutput::Written(ByteCount(data.len() as u64));
-        let write = volatile.put(file, at, data);
         let done = done(ticket, Ok(written));
+        if file == FileId::WRITE_BUFFER {
+            // It is never flushed, and only the next process reads it.
+            return Verdict::Answer(done);
+        }
+        let write = volatile.put(file, at, data);
         if durable {
             self.flush(local, home, file, write, done)
         } else {

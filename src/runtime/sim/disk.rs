@@ -12,6 +12,7 @@ use super::directory::SimDirectory;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::file::{Pending, SECTOR_BYTES, SimFile};
 use super::harm::Harm;
+use super::write_buffer::CachedFile;
 use crate::base::limits::ALIGN_BYTES;
 use crate::base::random::Random;
 use crate::base::{ByteCount, Position, Span, Ticks};
@@ -22,6 +23,9 @@ use crate::runtime::disk::{DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, F
 /// many more of these.
 const DURABLE_PER_FLUSH: u64 = 50;
 
+/// A write to the page cache does not wait for the device.
+const CACHED_WRITE_MAX: Span = Span::micros(20);
+
 pub(super) const EIO: i32 = 5;
 pub(super) const ENOENT: i32 = 2;
 pub(super) const ENOSPC: i32 = 28;
@@ -30,6 +34,7 @@ pub(super) const ENOSPC: i32 = 28;
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     pub(super) files: BTreeMap<FileId, SimFile>,
+    write_buffer: Option<CachedFile>,
     under_way: BTreeMap<Ticket, UnderWay>,
     pub(super) faults: DiskFaults,
     plant: Option<Plant>,
@@ -60,6 +65,7 @@ impl SimDisk {
         let mut seeds = Random::with_seed(seed);
         Self {
             files: BTreeMap::new(),
+            write_buffer: None,
             under_way: BTreeMap::new(),
             faults,
             plant: None,
@@ -145,7 +151,16 @@ impl SimDisk {
         }
         let earlier = self.under_way.insert(ticket, UnderWay { op, covers });
         assert!(earlier.is_none(), "{ticket:?} is under way twice");
+        if self.is_cached_write(ticket) {
+            span = span.min(CACHED_WRITE_MAX.0);
+        }
         now + Span(span)
+    }
+
+    /// Returns whether an operation in flight only writes to the page cache.
+    pub(crate) fn is_cached_write(&self, ticket: Ticket) -> bool {
+        let op = &self.under_way[&ticket].op;
+        matches!(op, DiskOp::Write { file, .. } if *file == FileId::WRITE_BUFFER)
     }
 
     /// Operations that have not ended.
@@ -188,6 +203,15 @@ impl SimDisk {
         data: Bytes,
         durable: bool,
     ) -> Result<DiskOutput, DiskError> {
+        if let (FileId::WRITE_BUFFER, Some(cached)) = (file, &mut self.write_buffer) {
+            if self.luck.one_in(self.faults.write_error) {
+                self.tally.hit("disk: write buffer error");
+                return Err(refused("write", file, at, EIO));
+            }
+            self.tally.hit("disk: write buffer written");
+            cached.write(at, &data, &mut self.ruin);
+            return Ok(DiskOutput::Written(ByteCount(data.len() as u64)));
+        }
         if !self.files.contains_key(&file) {
             return Err(refused("write", file, at, ENOENT));
         }
@@ -310,6 +334,10 @@ impl SimDisk {
         at: Position,
         length: ByteCount,
     ) -> Result<Vec<u8>, DiskError> {
+        if let (FileId::WRITE_BUFFER, Some(cached)) = (file, &self.write_buffer) {
+            let rest = cached.cached.get(at.0 as usize..).unwrap_or_default();
+            return Ok(rest[..rest.len().min(length.as_usize())].to_vec());
+        }
         let Some(known) = self.files.get(&file) else {
             return Err(refused("read", file, at, ENOENT));
         };
@@ -340,6 +368,10 @@ impl SimDisk {
             self.tally.hit("disk: full");
             return Err(refused("prepare", file, Position(0), ENOSPC));
         }
+        if file == FileId::WRITE_BUFFER {
+            self.write_buffer = Some(CachedFile::zeroed(length.as_usize()));
+            return Ok(DiskOutput::Prepared { written: true });
+        }
         self.files.entry(file).or_default().prepare(length.0);
         let written = held > length.0;
         Ok(DiskOutput::Prepared { written })
@@ -348,6 +380,7 @@ impl SimDisk {
     pub(super) fn remove(&mut self, file: FileId) -> Result<DiskOutput, DiskError> {
         // A file that is not there is removed already.
         self.files.remove(&file);
+        self.write_buffer.take_if(|_| file == FileId::WRITE_BUFFER);
         Ok(DiskOutput::Removed)
     }
 
@@ -365,6 +398,15 @@ impl SimDisk {
         for (_, UnderWay { op, covers }) in std::mem::take(&mut self.under_way) {
             let some = self.ruin.below(3);
             match op {
+                DiskOp::Write { file, at, data, .. } if file == FileId::WRITE_BUFFER => {
+                    if let Some(cached) = &mut self.write_buffer {
+                        cached.write(at, &data[..data.len() * some as usize / 2], &mut self.ruin);
+                    }
+                }
+                DiskOp::Prepare { file, length, .. } if file == FileId::WRITE_BUFFER => {
+                    let length = length.as_usize() * some as usize / 2;
+                    self.write_buffer = Some(CachedFile::zeroed(length));
+                }
                 DiskOp::Write { file, at, data, .. } if self.files.contains_key(&file) => {
                     match some {
                         0 => {}
@@ -393,6 +435,9 @@ impl SimDisk {
     pub fn cut_power(&mut self) {
         self.kill();
         let ruin = &mut self.ruin;
+        if let Some(cached) = &mut self.write_buffer {
+            cached.cut_power(ruin);
+        }
         let mut torn = 0;
         self.files.retain(|_, file| {
             let kept = file.cut_power(ruin);

@@ -11,6 +11,7 @@
 pub mod disk;
 pub mod faults;
 pub mod world;
+mod write_buffer;
 
 mod dial;
 mod directory;

@@ -26,6 +26,7 @@ mod metadata;
 mod operators;
 mod produce;
 mod records;
+mod relaxed;
 mod renewals;
 mod retention;
 mod sessions;

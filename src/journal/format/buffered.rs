@@ -1,0 +1,65 @@
+//! Bytes of the write buffer: copies of relaxed entries, back to back from the start of each half
+//! of the file. Little-endian throughout.
+//!
+//! | at | size | field |
+//! |---:|---:|---|
+//! | 0 | 4 | CRC-32C of the journal's incarnation and of bytes 4..96 |
+//! | 4 | 4 | session, as in a write group |
+//! | 8 | 8 | number: counts the copies of a session, from 1 |
+//! | 16 | 8 | the write group that has the entry |
+//! | 24 | 8 | the last earlier write group with a row of this stream that was not copied |
+//! | 32 | 64 | the entry's row, which has the checksums of its payload |
+//! | 96 | | the payload |
+
+use super::group::{ROW_BYTES, Row, get_u32, get_u64, put};
+use crate::base::crc::{crc32c, crc32c_append};
+use crate::journal::entry::Sequence;
+
+pub const COPY_HEADER_BYTES: usize = 32 + ROW_BYTES;
+
+/// What precedes a payload in the write buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyHeader {
+    pub session: u32,
+    pub number: u64,
+    pub group: Sequence,
+    /// The entry continues its stream only in a journal that has this write group.
+    pub requires: Sequence,
+    pub row: Row,
+}
+
+impl CopyHeader {
+    pub fn encode(&self, incarnation: u64) -> [u8; COPY_HEADER_BYTES] {
+        let mut bytes = [0; COPY_HEADER_BYTES];
+        put(&mut bytes, 4, self.session.to_le_bytes());
+        put(&mut bytes, 8, self.number.to_le_bytes());
+        put(&mut bytes, 16, self.group.0.to_le_bytes());
+        put(&mut bytes, 24, self.requires.0.to_le_bytes());
+        self.row.write(&mut bytes[32..]);
+        let sum = checksum(incarnation, &bytes);
+        put(&mut bytes, 0, sum.to_le_bytes());
+        bytes
+    }
+
+    /// Returns the copy with which `bytes` begin, and its payload. None if it is not intact.
+    pub fn decode(bytes: &[u8], incarnation: u64) -> Option<(Self, &[u8])> {
+        let (header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
+        if get_u32(header, 0) != checksum(incarnation, header) {
+            return None;
+        }
+        let row = Row::read(&header[32..])?;
+        let payload = rest.get(..row.length as usize)?;
+        let header = Self {
+            session: get_u32(header, 4),
+            number: get_u64(header, 8),
+            group: Sequence(get_u64(header, 16)),
+            requires: Sequence(get_u64(header, 24)),
+            row,
+        };
+        row.fits(payload).then_some((header, payload))
+    }
+}
+
+fn checksum(incarnation: u64, header: &[u8]) -> u32 {
+    crc32c_append(crc32c(&incarnation.to_le_bytes()), &header[4..])
+}

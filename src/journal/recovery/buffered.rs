@@ -1,0 +1,72 @@
+//! Finds the relaxed entries that were acknowledged from the write buffer, and whose write groups a
+//! kill has kept from being written.
+
+use super::recover::FoundLog;
+use super::scan::Item;
+use crate::base::limits::WRITE_BUFFER_BYTES;
+use crate::base::{Position, is_planted};
+use crate::journal::entry::Sequence;
+use crate::journal::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
+use crate::journal::format::group::Row;
+use crate::runtime::{Directory, DiskError, FileId};
+
+/// Rows and their payloads, in the order in which they were staged.
+pub type BufferedEntries = Vec<(Row, Vec<u8>)>;
+
+/// Returns the entries of the write buffer that `log` may lack. None: there is no such file.
+pub(super) fn read_write_buffer(
+    directory: &mut dyn Directory,
+    incarnation: u64,
+    log: &FoundLog,
+) -> Result<Option<BufferedEntries>, DiskError> {
+    let file = match directory.read(FileId::WRITE_BUFFER, Position(0), WRITE_BUFFER_BYTES) {
+        Ok(file) => file,
+        Err(error) if error.is_missing_file() => return Ok(None),
+        Err(error) if error.is_medium() => {
+            tracing::error!(
+                ?error,
+                "the write buffer cannot be read: relaxed topics may lack their last records"
+            );
+            return Ok(Some(Vec::new()));
+        }
+        Err(error) => return Err(error),
+    };
+    let (first, second) = file.filled_bytes().split_at(file.filled() / 2);
+    let mut copies = copies_in(first, incarnation);
+    copies.append(&mut copies_in(second, incarnation));
+    copies.sort_by_key(|(header, _)| header.number);
+    // Every start removes the file, so all copies are of one session.
+    let session = copies.first().map_or(0, |(header, _)| header.session);
+    let last = last_group_of(session, log);
+    copies.retain(|(header, _)| {
+        (header.requires <= last || is_planted("a copy outlives a lost truncation"))
+            && (last < header.group || is_planted("written copies are appended"))
+    });
+    let entries = copies
+        .iter()
+        .map(|(it, payload)| (it.row, payload.to_vec()));
+    Ok(Some(entries.collect()))
+}
+
+/// Returns the consecutive copies with which a half begins. What follows them is older.
+fn copies_in(mut half: &[u8], incarnation: u64) -> Vec<(CopyHeader, &[u8])> {
+    let mut copies: Vec<(CopyHeader, &[u8])> = Vec::new();
+    while let Some((header, payload)) = CopyHeader::decode(half, incarnation)
+        && (copies.last()).is_none_or(|(last, _)| last.number + 1 == header.number)
+    {
+        copies.push((header, payload));
+        half = &half[COPY_HEADER_BYTES + payload.len()..];
+    }
+    copies
+}
+
+/// Returns the last write group that the log has kept of `session`. An interrupted start has given
+/// the following numbers to groups of its own.
+fn last_group_of(session: u32, log: &FoundLog) -> Sequence {
+    let mut kept = log.items[..log.verdict.kept].iter();
+    let newer = kept.find_map(|found| match &found.item {
+        Item::Group(group) if group.header.session > session => Some(group.header.sequence),
+        Item::Group(_) | Item::Gap { .. } => None,
+    });
+    newer.map_or(log.verdict.last, |first| Sequence(first.0 - 1))
+}

@@ -1,0 +1,254 @@
+//! The write buffer in random histories. Relaxed entries, flushed entries and truncations are
+//! interrupted by kills and power cuts, which also hit the start that follows.
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+
+use super::world::{Caller, settings};
+use crate::base::crc::crc32c;
+use crate::base::plant::plant;
+use crate::base::random::Random;
+use crate::base::{ByteCount, Now, Span};
+use crate::journal::{
+    CopyNumber, Entry, EntryHead, Index, Journal, ReadRequest, ReadToken, Replay, Sequence,
+    StreamId, Term,
+};
+use crate::runtime::BlockPool;
+use crate::runtime::sim::{DiskFaults, SimDisk};
+
+const SEEDS: u64 = 150;
+
+/// A stream's payloads after one change, and what makes that change survive.
+#[derive(Clone, Default)]
+struct Version {
+    payloads: Vec<bytes::Bytes>,
+    group: Sequence,
+    copy: Option<CopyNumber>,
+}
+
+struct History {
+    random: Random,
+    disk: SimDisk,
+    journal: Journal,
+    now: Now,
+    /// The versions of each stream since the last start.
+    streams: BTreeMap<StreamId, Vec<Version>>,
+    /// How often a kill has left an acknowledged entry in the write buffer only.
+    recovered: u64,
+}
+
+/// A start whose process has died reads nothing any more, and replays that as damage.
+struct Ignored;
+
+impl Replay for Ignored {
+    fn restored(&mut self, _: StreamId, _: Index, _: Index, _: &[u8]) {}
+    fn entry(&mut self, _: &EntryHead) {}
+    fn trimmed(&mut self, _: StreamId, _: Index) {}
+    fn cut(&mut self, _: StreamId, _: Index) {}
+    fn dropped(&mut self, _: StreamId) {}
+    fn lost(&mut self, _: StreamId, _: Index) {}
+}
+
+fn open(disk: &mut SimDisk, ops_left: Option<u64>) -> Option<Journal> {
+    let pool = BlockPool::default();
+    let mut directory = disk.directory(pool.clone(), ops_left);
+    let opened = Journal::open(
+        settings(),
+        &mut directory,
+        pool,
+        Now::default(),
+        &mut Ignored,
+    );
+    if directory.has_crashed() {
+        return None;
+    }
+    let mut journal = opened.expect("it opens");
+    assert!(journal.damage().is_empty(), "{:?}", journal.damage());
+    journal.enable_write_buffer();
+    Some(journal)
+}
+
+impl History {
+    fn run(seed: u64) -> u64 {
+        let mut disk = SimDisk::new(seed, DiskFaults::NONE);
+        let streams = (16..19).map(|id| (StreamId(id), vec![Version::default()]));
+        let mut history = Self {
+            random: Random::with_seed(seed),
+            journal: open(&mut disk, None).expect("nothing crashed"),
+            disk,
+            now: Now::default(),
+            streams: streams.collect(),
+            recovered: 0,
+        };
+        for _ in 0..8 {
+            let write_error = 50 * u64::from(history.random.one_in(5));
+            history.disk.set_faults(DiskFaults {
+                write_error,
+                ..DiskFaults::NONE
+            });
+            let steps = history.random.below(600);
+            let stalls_at = steps.saturating_sub(history.random.below(300));
+            (0..steps).for_each(|step| history.step(step >= stalls_at));
+            history.crash();
+        }
+        history.recovered
+    }
+
+    /// `is_stalled`: the device completes nothing. The page cache still takes writes.
+    fn step(&mut self, is_stalled: bool) {
+        let stream = StreamId(16 + self.random.below(3));
+        match self.random.below(100) {
+            0..30 => self.stage(stream),
+            30 | 31 => self.truncate(stream),
+            32..36 => self.now.ticks = self.now.ticks + Span::millis(self.random.below(30)),
+            36..40 => self.read_newest(stream),
+            40..65 => {
+                let mut ops = Vec::new();
+                self.journal
+                    .end_turn(self.now, &Caller::default(), &mut ops);
+                for op in ops {
+                    self.disk.submit(self.now.ticks, op);
+                }
+            }
+            _ => {
+                let mut tickets = self.disk.under_way();
+                tickets.retain(|ticket| !is_stalled || self.disk.is_cached_write(*ticket));
+                let pick = self.random.below(tickets.len().max(1) as u64) as usize;
+                if let Some(ticket) = tickets.get(pick) {
+                    self.journal.completed(self.now, self.disk.finish(*ticket));
+                }
+            }
+        }
+    }
+
+    fn newest(&self, stream: StreamId) -> Version {
+        self.streams[&stream].last().cloned().expect("a version")
+    }
+
+    fn stage(&mut self, stream: StreamId) {
+        let most = if self.random.one_in(30) {
+            40_000
+        } else {
+            2_000
+        };
+        let mut payload = vec![0; 8 + self.random.below(most) as usize];
+        self.random.fill(&mut payload);
+        let mut version = self.newest(stream);
+        let placed = self.journal.stage(&Entry {
+            stream,
+            first: Index(version.payloads.len() as i64),
+            term: Term(1),
+            count: 1,
+            time_max: 0,
+            note: [0; 16],
+            head: &payload[..4],
+            body: &payload[4..],
+            body_sum: crc32c(&payload[4..]),
+            flush_within: (!self.random.one_in(20)).then_some(Span::millis(100)),
+        });
+        if let Ok(placed) = placed {
+            version.payloads.push(payload.into());
+            (version.group, version.copy) = (placed.group, self.journal.last_copy());
+            self.streams.entry(stream).or_default().push(version);
+        }
+    }
+
+    fn truncate(&mut self, stream: StreamId) {
+        let mut version = self.newest(stream);
+        let count = 1 + self.random.below(2) as usize;
+        if let Some(end) = version.payloads.len().checked_sub(count)
+            && let Ok(placed) = self.journal.cut(stream, Index(end as i64))
+        {
+            version.payloads.truncate(end);
+            (version.group, version.copy) = (placed.group, None);
+            self.streams.entry(stream).or_default().push(version);
+        }
+    }
+
+    /// An entry with a copy can be read at once, though its group may be open.
+    fn read_newest(&mut self, stream: StreamId) {
+        let Version { payloads, copy, .. } = self.newest(stream);
+        if copy.is_none() {
+            return;
+        }
+        let end = payloads.len() as i64;
+        let read = self.journal.read(ReadRequest {
+            token: ReadToken(1),
+            stream,
+            from: Index(end - 1),
+            until: Index(end),
+            bytes_max: ByteCount::mib(1),
+            first_whole: true,
+            entries_max: 1,
+        });
+        if let Some(done) = read {
+            let slices = done.result.expect("it can be read");
+            assert_eq!(slices.first().map(|it| &it.payload), payloads.last());
+        }
+    }
+
+    /// Each stream must come back in its last acknowledged version, or in a later one.
+    fn crash(&mut self) {
+        let (flushed, written) = (self.journal.flushed(), self.journal.written());
+        let stored = self.journal.stored_copy();
+        self.disk.set_faults(DiskFaults::NONE);
+        let mut has_lost_power = false;
+        self.journal = loop {
+            self.disk.kill();
+            if self.random.one_in(5) {
+                self.disk.cut_power();
+                has_lost_power = true;
+            }
+            let ops_left = (!self.random.one_in(4)).then(|| self.random.below(60));
+            if let Some(journal) = open(&mut self.disk, ops_left) {
+                break journal;
+            }
+        };
+        let is_promised = |it: &Version| {
+            let survives_kill = it.group <= written || it.copy.is_some_and(|copy| copy <= stored);
+            it.group <= flushed || survives_kill && !has_lost_power
+        };
+        for (stream, versions) in &mut self.streams {
+            let directory = &mut self.disk.directory(BlockPool::default(), None);
+            let slices = self.journal.read_at_boot(directory, *stream, Index(0));
+            let slices = slices.expect("it can be read").into_iter();
+            let payloads: Vec<_> = slices.map(|slice| slice.payload).collect();
+            let promised = versions
+                .iter()
+                .rposition(is_promised)
+                .expect("the first is");
+            let is_allowed = versions[promised..]
+                .iter()
+                .any(|it| it.payloads == payloads);
+            assert!(is_allowed, "{stream:?} has lost or changed entries");
+            self.recovered += u64::from(versions[promised].group > written);
+            *versions = vec![Version {
+                payloads,
+                ..Version::default()
+            }];
+        }
+    }
+}
+
+#[test]
+fn a_kill_loses_no_acknowledged_entry_and_a_power_cut_no_flushed_one() {
+    let seeds = (0..SEEDS).inspect(|seed| println!("seed {seed}"));
+
+    let recovered: u64 = seeds.map(History::run).sum();
+
+    assert!(recovered >= SEEDS, "only {recovered} came from the buffer");
+}
+
+#[test]
+fn the_histories_notice_planted_bugs() {
+    for bug in [
+        "copies overwritten early",
+        "a copy needs no predecessor",
+        "a copy outlives a lost truncation",
+        "written copies are appended",
+    ] {
+        let _planted = plant(bug);
+        let is_noticed = |seed| catch_unwind(|| History::run(seed)).is_err();
+        assert!((0..SEEDS).any(is_noticed), "not noticed: {bug}");
+    }
+}

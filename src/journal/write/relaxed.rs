@@ -1,0 +1,142 @@
+//! The writer's use of the write buffer: which entries are acknowledged by their copies, how long
+//! their group stays open, and how a start appends the copies that the journal lacks.
+
+use super::appender::Room;
+use super::buffer::{CopyNumber, Groups, WriteBuffer};
+use super::writer::Writer;
+use crate::base::limits::RELAXED_LINGER;
+use crate::base::{Position, Ticks, is_planted};
+use crate::journal::entry::{Index, Sequence};
+use crate::journal::error::JournalError;
+use crate::journal::files::next::Need;
+use crate::journal::format::group::{Kind, Row};
+use crate::journal::requests::Replay;
+use crate::runtime::Directory;
+
+/// The write buffer, and what the writer knows about the groups of its copies.
+#[derive(Debug)]
+pub struct Relaxed {
+    pub buffer: WriteBuffer,
+    /// The copy by which the last staged row is acknowledged. None: it waits for its group.
+    pub last_copy: Option<CopyNumber>,
+    /// The newest group with a row that waits for it.
+    awaited: Sequence,
+    /// The newest group that has lingered, and since when.
+    lingered: (Sequence, Ticks),
+}
+
+impl Writer {
+    pub fn enable_write_buffer(&mut self) {
+        self.relaxed = Some(Relaxed {
+            buffer: WriteBuffer::new(&self.settings, self.superblock.session),
+            last_copy: None,
+            awaited: self.newest_staged(),
+            lingered: (Sequence(0), self.now),
+        });
+    }
+
+    /// Notes a row that was just staged, and copies it to the write buffer if it is relaxed.
+    #[inline]
+    pub(super) fn buffer_row(&mut self, row: &Row, payload: [&[u8]; 2], is_relaxed: bool) {
+        let (open, written) = (self.staged(), self.written());
+        let Some(relaxed) = &mut self.relaxed else {
+            return;
+        };
+        relaxed.last_copy = None;
+        if matches!(row.kind, Kind::Entry | Kind::Trim | Kind::Cut)
+            && let Some(stream) = self.book.streams.get_mut(row.stream)
+        {
+            let requires = stream.uncopied_in;
+            let groups = Groups {
+                open,
+                written,
+                requires,
+            };
+            let may_copy = is_relaxed && row.kind == Kind::Entry;
+            let copy = may_copy.then(|| relaxed.buffer.copy(row, payload, groups));
+            match copy.flatten() {
+                None => stream.uncopied_in = open,
+                Some(copy) if requires <= written || is_planted("a copy needs no predecessor") => {
+                    relaxed.last_copy = Some(copy);
+                    return;
+                }
+                // A kill could still lose an earlier entry, and then this one has no place. Its
+                // copy lets the entries after it be acknowledged from the buffer again.
+                Some(_) => {}
+            }
+        }
+        relaxed.awaited = open;
+    }
+
+    /// Returns whether the open group, which has rows, stays open for more.
+    pub(super) fn lingers(&mut self, now: Ticks) -> bool {
+        let open = self.staged();
+        let Some(relaxed) = self.relaxed.as_mut().filter(|it| it.awaited < open) else {
+            return false;
+        };
+        if relaxed.lingered.0 < open {
+            relaxed.lingered = (open, now);
+        }
+        let lingered = now.since(relaxed.lingered.1);
+        let lingers = self.lingers_until().is_some_and(|until| now < until);
+        if !lingers {
+            self.appender.flush_sooner(lingered);
+        }
+        lingers
+    }
+
+    /// Returns when the open group is to be written, if it is lingering.
+    pub(super) fn lingers_until(&self) -> Option<Ticks> {
+        let relaxed = self.relaxed.as_ref()?;
+        let (group, since) = relaxed.lingered;
+        let lingers = group == self.staged()
+            && relaxed.awaited < group
+            && !self.closing
+            && relaxed.buffer.may_linger(self.appender.open_bytes());
+        let flush_within = self.appender.flush_within().filter(|_| lingers)?;
+        Some(since + flush_within.min(RELAXED_LINGER))
+    }
+
+    /// Returns true if nobody waits for the newest groups, so that their latency does not matter.
+    pub(super) fn is_only_buffering(&self) -> bool {
+        let relaxed = self.relaxed.as_ref();
+        relaxed.is_some_and(|it| it.awaited < it.lingered.0)
+    }
+
+    /// Appends and flushes the entries that a start has found in the write buffer only.
+    pub fn append_recovered(
+        &mut self,
+        entries: &[(Row, Vec<u8>)],
+        directory: &mut dyn Directory,
+        replay: &mut dyn Replay,
+    ) -> Result<(), JournalError> {
+        for (row, payload) in entries {
+            // An interrupted start may have appended it, or a power cut taken its predecessor.
+            let stream = self.book.streams.get(row.stream);
+            let (end, term) = stream.map_or((Index(0), row.term), |it| (it.end, it.term));
+            if row.first != end || row.term < term {
+                continue;
+            }
+            // The entry was acknowledged, so it may use the space that is kept for removals.
+            let reserve = self.book.index_mut(self.open_segment()).footer_reserve();
+            let room = self.appender.room(payload.len(), reserve);
+            if room == Room::NextSegment {
+                self.files.prepare_at_boot(directory)?;
+            }
+            self.move_to(room, payload.len(), Need::Data)?;
+            let at = self.appender.put(row, &[], payload, None);
+            self.book.place(self.open_segment(), row, at);
+            replay.entry(&row.head());
+        }
+        if self.has_open_rows() {
+            self.seal_group();
+        }
+        while let Some((group, _)) = self.appender.begin_write(self.now, true) {
+            let sequence = group.sequence;
+            directory.write(group.file, Position(u64::from(group.at)), &group.bytes)?;
+            directory.flush(group.file)?;
+            self.appender.wrote(sequence);
+        }
+        Ok(())
+    }
+}
