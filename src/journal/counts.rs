@@ -12,6 +12,15 @@ static FLUSHES: Metric = Metric::counter(
     "thalweg_journal_flushes_total",
     "Times that the journal asked the disk to make something durable.",
 );
+static FLUSH_LIMIT: Metric = Metric::gauge(
+    "thalweg_journal_flush_rate_limit",
+    "Small write groups per second to which the journal limits itself, because its disk stalled \
+     at a higher rate. 0: no limit.",
+);
+static STALLS: Metric = Metric::counter(
+    "thalweg_journal_write_stalls_total",
+    "Times that a small write took over 3 ms, and eight times as long as the fastest one.",
+);
 static ENTRIES: Metric = Metric::counter(
     "thalweg_journal_entries_total",
     "Batches and other entries that were staged.",
@@ -66,6 +75,8 @@ impl Journal {
         let counts = self.writer.counts();
         whole(&GROUPS, counts.groups);
         whole(&FLUSHES, counts.flushes);
+        whole(&FLUSH_LIMIT, self.writer.pacer.rate().unwrap_or(0));
+        whole(&STALLS, self.writer.pacer.stalls);
         whole(&ENTRIES, counts.entries);
         whole(&STAGED, counts.staged.0);
         whole(&WRITTEN, counts.written.0);

@@ -5,9 +5,12 @@
 //! - `volatile-disk`: written bytes stay in process memory and reach the file when a flush or the
 //!   durable write itself completes. A kill of the process is then as bad as a power cut.
 //! - `flush-delay-ms=N`: flushes and durable writes take at least N ms.
+//! - `flushes-per-second=N`: the whole process gets a tenth of N flushes and durable writes in every
+//!   100 ms, and further ones wait, as on a throttled cloud disk.
 //! - `plant=ack-before-flush`: flushes and durable writes are reported done before they begin.
 //! - `plant=no-flush`: flushes and durable writes are reported done and never happen.
 
+use std::num::NonZeroU32;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -16,6 +19,7 @@ use std::time::Duration;
 pub struct Faults {
     pub volatile_disk: bool,
     pub flush_delay: Duration,
+    pub(super) flushes_per_second: Option<NonZeroU32>,
     plants: Vec<String>,
 }
 
@@ -27,12 +31,13 @@ impl Faults {
             .map(str::trim)
             .filter(|word| !word.is_empty())
         {
+            let no_number = |_| format!("THALWEG_FAULTS: {word}: not a number");
             if word == "volatile-disk" {
                 faults.volatile_disk = true;
             } else if let Some(count) = word.strip_prefix("flush-delay-ms=") {
-                let count = count.parse();
-                let count = count.map_err(|_| format!("THALWEG_FAULTS: {word}: not a number"))?;
-                faults.flush_delay = Duration::from_millis(count);
+                faults.flush_delay = Duration::from_millis(count.parse().map_err(no_number)?);
+            } else if let Some(count) = word.strip_prefix("flushes-per-second=") {
+                faults.flushes_per_second = Some(count.parse().map_err(no_number)?);
             } else if let Some(plant) = word.strip_prefix("plant=") {
                 faults.plants.push(plant.to_owned());
             } else {

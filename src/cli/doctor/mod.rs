@@ -2,14 +2,15 @@
 //!
 //! It changes nothing, but for `--accept-clock`, which is a request to change something; a scratch
 //! file by which the file system is tried is removed at once. `machine` and `storage` judge what
-//! `runtime::probe` found and touch nothing themselves; `address`, `peers` and `clocks` have to
-//! connect to know.
+//! `runtime::probe` found and touch nothing themselves; `address`, `pacing`, `peers` and `clocks`
+//! have to connect to know.
 
 mod address;
 mod clock;
 mod clocks;
 mod finding;
 mod machine;
+mod pacing;
 mod peer_lists;
 mod peers;
 mod storage;
@@ -53,6 +54,9 @@ pub struct Doctor {
     /// Shards of a new data directory [default: as many as cores].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub shards: Option<u16>,
+    /// Where the running broker serves its metrics, to show the flush rate that it has learnt.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub metrics: Option<String>,
     #[command(flatten)]
     pub cluster: PeerFlags,
     /// Believe the wall clock again after it jumped forward and retention stopped; the broker of
@@ -71,6 +75,7 @@ pub fn run(options: &Doctor) -> Result<u8, Failure> {
     }
     let mut findings = machine::look(options.cores);
     findings.extend(options.data_dir.iter().flat_map(|it| storage::look(it)));
+    findings.extend(options.metrics.as_deref().map(pacing::look).transpose()?);
     findings.extend(address::look(
         &options.listen,
         options.advertise.as_deref(),

@@ -12,6 +12,7 @@ mod full;
 mod gone;
 mod idle;
 mod medium;
+mod paced;
 mod relaxed;
 mod replacing;
 mod rewriting;

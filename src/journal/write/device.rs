@@ -1,7 +1,7 @@
 //! What is written next, and what follows from its end.
 
 use crate::base::limits::JOURNAL_SEAL_WAIT;
-use crate::base::{ByteCount, Now, Position};
+use crate::base::{ByteCount, Now, Position, Ticks, is_planted};
 use crate::journal::entry::Sequence;
 use crate::journal::format::group::UNIT;
 use crate::journal::format::superblock::SUPERBLOCK_FILE;
@@ -9,6 +9,7 @@ use crate::journal::tickets::Tickets;
 use crate::runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
 use super::checkpoint::Round;
+use super::pacer::PACED_BYTES_MAX;
 use super::writer::{Purpose, Writer};
 
 impl Writer {
@@ -44,7 +45,9 @@ impl Writer {
                 file,
                 at,
                 length,
+                began: now.ticks,
             };
+            self.pacer.on_write(now.ticks, self.counts.entries);
             let ticket = self.begin(purpose, tickets);
             disk.push(DiskOp::Write {
                 ticket,
@@ -68,11 +71,20 @@ impl Writer {
                 self.unsealed = false;
                 return false;
             }
-        } else if self.lingers(now.ticks) {
+        } else if self.paced_until() > Some(now.ticks) || self.lingers(now.ticks) {
             return false;
         }
         self.seal_group();
         true
+    }
+
+    /// Returns the earliest time for the open group, if the pacer applies to it.
+    #[inline]
+    pub(super) fn paced_until(&self) -> Option<Ticks> {
+        self.pacer.rate()?;
+        let is_small = self.has_open_rows() && self.appender.open_bytes() <= PACED_BYTES_MAX;
+        let applies = is_small && !self.closing && !is_planted("flushes are not paced");
+        applies.then(|| self.pacer.next_write())
     }
 
     /// One flush for every file with groups that were written without one, if it is due: relaxed
@@ -175,7 +187,7 @@ impl Writer {
                 // What a failed flush was to make stable may be gone, and another one that ends
                 // well behind it did not bring it back: after a failure nothing counts any more.
                 Ok(_) if self.failure.is_some() => {}
-                Ok(output) => self.write_ended(ticket, purpose, output),
+                Ok(output) => self.write_ended(now.ticks, ticket, purpose, output),
                 Err(error) => self.fail(error),
             },
         }
@@ -184,7 +196,7 @@ impl Writer {
         }
     }
 
-    fn write_ended(&mut self, ticket: Ticket, purpose: Purpose, output: DiskOutput) {
+    fn write_ended(&mut self, now: Ticks, ticket: Ticket, purpose: Purpose, output: DiskOutput) {
         let count = match output {
             DiskOutput::Written(count) => count,
             DiskOutput::Flushed
@@ -199,7 +211,13 @@ impl Writer {
                 file,
                 at,
                 length,
-            } => self.group_ended(sequence, (file, at), count == length),
+                began,
+            } => {
+                if length.as_usize() <= PACED_BYTES_MAX {
+                    self.pacer.on_written(began, now);
+                }
+                self.group_ended(sequence, (file, at), count == length);
+            }
             Purpose::Flush => self.appender.flushed_by(ticket),
             Purpose::Superblock { version } if count.0 == UNIT as u64 => {
                 self.version = version;

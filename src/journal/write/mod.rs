@@ -8,7 +8,7 @@
 //! Begin at `Writer::put`, which copies the entry; `device` has its write and its flush.
 //! `Appender::begin_write` decides whether a write is durable by itself, and `Unflushed::is_due`
 //! when those that are not get a flush of their own. `buffer` and `relaxed` acknowledge relaxed
-//! entries before their group is written.
+//! entries before their group is written, and `pacer` spaces out the groups on a throttled device.
 
 pub mod buffer;
 pub mod checkpoint;
@@ -17,6 +17,7 @@ pub mod writer;
 mod appender;
 mod device;
 mod footer;
+mod pacer;
 mod relaxed;
 mod sealed;
 mod states;

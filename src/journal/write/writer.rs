@@ -16,6 +16,7 @@ use crate::runtime::{BlockPool, DiskError, FileId, Ticket};
 use super::appender::{Appender, Room, Shape};
 use super::checkpoint::Checkpoints;
 use super::footer::Footers;
+use super::pacer::Pacer;
 use super::relaxed::Relaxed;
 
 /// Without a next segment, 1/32 of the open one is reserved for trims, drops and checkpoints.
@@ -29,6 +30,7 @@ pub(super) enum Purpose {
         file: FileId,
         at: Position,
         length: ByteCount,
+        began: Ticks,
     },
     Flush,
     Superblock {
@@ -75,6 +77,7 @@ pub struct Writer {
     pub(super) appender: Appender,
     /// None: relaxed entries are acknowledged when their group is written.
     pub relaxed: Option<Relaxed>,
+    pub pacer: Pacer,
     pub checkpoints: Checkpoints,
     pub(super) footers: Footers,
     pub superblock: Superblock,
@@ -137,6 +140,7 @@ impl Writer {
             files: Files::new(&settings, start.files, now.ticks),
             appender: Appender::new(shape, start.superblock.version, pool.clone(), start.tail),
             relaxed: None,
+            pacer: Pacer::default(),
             checkpoints,
             footers: Footers::new(start.footers_due),
             superblock: start.superblock,
@@ -458,7 +462,8 @@ impl Writer {
         let flush = flush.map(|at| if self.is_still() { at.min(idle) } else { at });
         let seal = (self.is_drained() && self.unsealed).then_some(idle);
         // If that time has passed, the group waits for the device, whose completion brings a turn.
-        let write = self.lingers_until().filter(|until| *until > self.now);
+        let write = self.lingers_until().max(self.paced_until());
+        let write = write.filter(|until| *until > self.now);
         Ticks::earliest([flush, seal, write])
     }
 }

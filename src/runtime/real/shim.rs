@@ -1,9 +1,9 @@
 //! Between machine and ring, only with the feature `faults`: keeps writes volatile, delays flushes,
 //! and plays the planted bugs.
 
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Instant;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use super::files::Home;
 use super::mesh::{Door, Envelope};
@@ -120,7 +120,9 @@ impl Shim {
             // its answer, is the worker's. One that is never to be flushed is a plain one.
             let honest = !self.faults.has_plant("no-flush");
             let early = self.faults.has_plant("ack-before-flush");
-            if durable && honest && (early || !self.faults.flush_delay.is_zero()) {
+            let is_slow =
+                !self.faults.flush_delay.is_zero() || self.faults.flushes_per_second.is_some();
+            if durable && honest && (early || is_slow) {
                 let writes = volatile::Volatile::default().put(file, at, data.clone());
                 let written = DiskOutput::Written(ByteCount(data.len() as u64));
                 return self.flush(local, home, file, writes, done(ticket, Ok(written)));
@@ -150,6 +152,24 @@ impl Shim {
         }
     }
 
+    /// Returns when `flushes-per-second` lets one more flush begin.
+    fn admit_flush(&self) -> Instant {
+        const PERIOD: Duration = Duration::from_millis(100);
+        /// The start of the last period that has flushes, and their number.
+        static BUDGET: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
+        let now = Instant::now();
+        let Some(rate) = self.faults.flushes_per_second else {
+            return now;
+        };
+        let mut budget = BUDGET.lock().expect("no holder panics");
+        let (start, used) = budget.get_or_insert((now, 0));
+        if now >= *start + PERIOD || *used >= rate.get().div_ceil(10) {
+            (*start, *used) = (now.max(*start + PERIOD), 0);
+        }
+        *used += 1;
+        now.max(*start)
+    }
+
     fn flush(
         &self,
         local: usize,
@@ -173,7 +193,7 @@ impl Shim {
             (_, done) => (Verdict::Answer(done), None),
         };
         let work = Work {
-            due: Instant::now() + self.faults.flush_delay,
+            due: self.admit_flush() + self.faults.flush_delay,
             local,
             home: home.clone(),
             file,

@@ -1,0 +1,87 @@
+//! What a running broker has learnt about the flush rate of its disks, read from its metrics.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use super::finding::{Finding, State};
+use crate::cli::Failure;
+use crate::cli::listen::HostPort;
+
+const LIMIT: &str = "thalweg_journal_flush_rate_limit";
+const STALLS: &str = "thalweg_journal_write_stalls_total";
+const TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+
+/// # Errors
+/// `address` is not of the form HOST:PORT.
+pub fn look(address: &str) -> Result<Finding, Failure> {
+    let judged = scrape(&HostPort::parse(address, "--metrics")?).and_then(|metrics| {
+        judge(&metrics).ok_or_else(|| io::Error::other(format!("it does not report {LIMIT}")))
+    });
+    Ok(judged.unwrap_or_else(|error| {
+        let fix = format!("thalweg serve --metrics {address}");
+        finding(format!("unknown, from {address}: {error}")).but(State::Advice, [fix])
+    }))
+}
+
+fn finding(found: String) -> Finding {
+    Finding::ok("data directory", "flush rate", found)
+}
+
+fn scrape(at: &HostPort) -> io::Result<String> {
+    // The broker binds only the first address of a name.
+    let address = at.resolve()?.into_iter().next();
+    let mut stream = TcpStream::connect_timeout(&address.ok_or(io::ErrorKind::NotFound)?, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+    io::read_to_string(stream.take(RESPONSE_BYTES_MAX))
+}
+
+/// None: these are not the metrics of a broker that paces its flushes.
+fn judge(metrics: &str) -> Option<Finding> {
+    let per_shard = |name: &str| -> Vec<u64> {
+        let lines = metrics.lines().filter(|line| line.starts_with(name));
+        lines
+            .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
+            .collect()
+    };
+    let sum = |name| per_shard(name).into_iter().reduce(u64::saturating_add);
+    let (rate, stalls) = (sum(LIMIT)?, sum(STALLS)?);
+    let paced = per_shard(LIMIT).iter().filter(|limit| **limit > 0).count();
+    if paced == 0 {
+        return Some(finding(format!("not paced; write stalls so far: {stalls}")));
+    }
+    let found = format!(
+        "paced to {rate} flushes a second over {paced} of the shards, because the disk stalled at \
+         a higher rate; write stalls so far: {stalls}"
+    );
+    let fix = "thalweg serve --data-dir DIR    # on a disk with more operations per second";
+    Some(finding(found).but(State::Advice, [fix]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judged(limits: [u64; 3]) -> Finding {
+        let lines = limits.iter().enumerate().map(|(shard, limit)| {
+            format!("{LIMIT}{{shard=\"{shard}\"}} {limit}\n{STALLS}{{shard=\"{shard}\"}} 2\n")
+        });
+        judge(&lines.collect::<String>()).expect("both metrics are there")
+    }
+
+    #[test]
+    fn the_limits_of_all_shards_are_added_up() {
+        let (paced, free) = (judged([1_100, 0, 1_300]), judged([0; 3]));
+
+        assert!(
+            paced
+                .found
+                .starts_with("paced to 2400 flushes a second over 2 ")
+        );
+        assert_eq!(paced.state, State::Advice);
+        assert_eq!(free.found, "not paced; write stalls so far: 6");
+        assert!(judge("HTTP/1.0 404 Not Found\r\n\r\n").is_none());
+    }
+}

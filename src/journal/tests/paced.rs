@@ -1,0 +1,258 @@
+//! Journals on one modelled device: what the pacing of flushes does to the latency of their entries.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::world::{Caller, settings};
+use crate::base::crc::crc32c;
+use crate::base::plant::plant;
+use crate::base::random::Random;
+use crate::base::{ByteCount, Now, Span, Ticks};
+use crate::journal::{Entry, Index, Journal, Sequence, Settings, StreamId, Term};
+use crate::runtime::sim::{DiskFaults, SimDisk};
+use crate::runtime::{BlockPool, DiskDone, DiskOp, DiskOutput};
+
+const STEP: Span = Span::micros(40);
+/// What an operation takes on an idle device.
+const SERVICE: Span = Span::micros(120);
+const PERIOD: u64 = Span::millis(100).0;
+
+#[derive(Clone, Copy, Debug)]
+enum Device {
+    Unlimited,
+    /// 3,000 operations a second, as a budget for every 100 ms.
+    Budgeted,
+    /// 3,000 operations a second, evenly spaced.
+    Spaced,
+    /// It stops for 10 ms in every 100 ms, whatever its load.
+    Pausing,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Load {
+    /// 6,250 batches of 8 records a second, over 100 partitions.
+    Open,
+    /// A producer that sends this many batches, and waits for all of them.
+    Closed(usize),
+}
+
+struct Shard {
+    journal: Journal,
+    disk: SimDisk,
+    waiting: VecDeque<(Sequence, Ticks)>,
+}
+
+struct Model {
+    shards: Vec<Shard>,
+    device: Device,
+    now: Now,
+    random: Random,
+    /// The next of the 3,000 operations of each second that is not taken.
+    next_slot: u64,
+    in_flight: BTreeMap<Ticks, Vec<(usize, DiskDone)>>,
+}
+
+impl Model {
+    /// Returns the model after three seconds of this load, in which the journals can learn.
+    fn warmed(shards: usize, device: Device, load: Load) -> Self {
+        let settings = Settings {
+            segment_bytes: ByteCount::mib(128),
+            cache_bytes: ByteCount::mib(1),
+            ..settings()
+        };
+        let shard = |_| {
+            let (mut disk, pool) = (SimDisk::new(1, DiskFaults::NONE), BlockPool::default());
+            let (directory, replay) = (
+                &mut disk.directory(pool.clone(), None),
+                &mut Caller::default(),
+            );
+            let journal = Journal::open(settings, directory, pool, Now::default(), replay);
+            Shard {
+                journal: journal.expect("it opens"),
+                disk,
+                waiting: VecDeque::new(),
+            }
+        };
+        let mut model = Self {
+            shards: (0..shards).map(shard).collect(),
+            device,
+            now: Now::default(),
+            random: Random::with_seed(1),
+            next_slot: 0,
+            in_flight: BTreeMap::new(),
+        };
+        model.run(load, Span::seconds(3));
+        model
+    }
+
+    /// Returns the latencies in ascending order.
+    fn run(&mut self, load: Load, span: Span) -> Vec<Span> {
+        let mut latencies = Vec::new();
+        for _ in 0..span.0 / STEP.0 {
+            self.now.ticks = self.now.ticks + STEP;
+            let now = self.now;
+            // A journal gets a turn only after an event, or at the time that it has asked for.
+            let is_due = |it: &usize| {
+                self.shards[*it]
+                    .journal
+                    .wake_at()
+                    .is_some_and(|at| at <= now.ticks)
+            };
+            let mut turns: Vec<usize> = (0..self.shards.len()).filter(is_due).collect();
+            let ended = self.in_flight.extract_if(..=now.ticks, |_, _| true);
+            for (number, done) in ended.flat_map(|(_, ended)| ended) {
+                let Shard {
+                    journal, waiting, ..
+                } = &mut self.shards[number];
+                journal.completed(now, done);
+                while let Some((_, at)) = waiting.pop_front_if(|it| it.0 <= journal.flushed()) {
+                    latencies.push(now.ticks.since(at));
+                }
+                turns.push(number);
+            }
+            let batches = match load {
+                Load::Open => usize::from(self.random.one_in(4)),
+                Load::Closed(count) if self.shards.iter().all(|it| it.waiting.is_empty()) => count,
+                Load::Closed(_) => 0,
+            };
+            turns.extend((0..batches).map(|_| self.stage()));
+            turns.into_iter().for_each(|number| self.end_turn(number));
+        }
+        latencies.sort_unstable();
+        latencies
+    }
+
+    fn stage(&mut self) -> usize {
+        let stream = StreamId(16 + self.random.below(100));
+        let number = stream.0 as usize % self.shards.len();
+        let Shard {
+            journal, waiting, ..
+        } = &mut self.shards[number];
+        let body = [7; 900];
+        let placed = journal.stage(&Entry {
+            stream,
+            first: journal.range(stream).map_or(Index(0), |(_, end)| end),
+            term: Term(1),
+            count: 8,
+            time_max: 0,
+            note: [0; 16],
+            head: &[],
+            body: &body,
+            body_sum: crc32c(&body),
+            flush_within: None,
+        });
+        waiting.push_back((placed.expect("there is room").group, self.now.ticks));
+        number
+    }
+
+    fn end_turn(&mut self, number: usize) {
+        let mut ops = Vec::new();
+        let journal = &mut self.shards[number].journal;
+        journal.end_turn(self.now, &Caller::default(), &mut ops);
+        for op in ops {
+            let (ticket, disk) = (op.ticket(), &mut self.shards[number].disk);
+            // Nothing is read back, so written bytes are not kept.
+            let done = if let DiskOp::Write { data, .. } = &op {
+                let result = Ok(DiskOutput::Written(ByteCount(data.len() as u64)));
+                DiskDone { ticket, result }
+            } else {
+                disk.submit(self.now.ticks, op);
+                disk.finish(ticket)
+            };
+            let ends = self.admit() + SERVICE;
+            self.in_flight.entry(ends).or_default().push((number, done));
+        }
+    }
+
+    /// Returns when the device begins one more operation.
+    fn admit(&mut self) -> Ticks {
+        let (now, slot_span) = (self.now.ticks.0, PERIOD.div_ceil(300));
+        let period_began = |time: u64| time - time % PERIOD;
+        let mut take_slot = |earliest: u64| {
+            self.next_slot = self.next_slot.max(earliest) + slot_span;
+            self.next_slot - slot_span
+        };
+        Ticks(now.max(match self.device {
+            Device::Unlimited => now,
+            Device::Budgeted => period_began(take_slot(period_began(now))),
+            Device::Spaced => take_slot(now),
+            Device::Pausing => period_began(now) + PERIOD / 10,
+        }))
+    }
+
+    fn p99(&mut self, span: Span) -> Span {
+        let latencies = self.run(Load::Open, span);
+        latencies[latencies.len() * 99 / 100]
+    }
+
+    fn limits(&self) -> Vec<u64> {
+        let shards = self.shards.iter();
+        shards
+            .filter_map(|it| it.journal.writer.pacer.rate())
+            .collect()
+    }
+}
+
+#[test]
+fn shards_share_3000_operations_a_second_with_a_p99_of_5_ms() {
+    for (shards, device) in [
+        (1, Device::Budgeted),
+        (2, Device::Budgeted),
+        (8, Device::Budgeted),
+        (8, Device::Spaced),
+    ] {
+        let mut model = Model::warmed(shards, device, Load::Open);
+
+        let p99 = model.p99(Span::seconds(2));
+
+        let limits = model.limits();
+        assert!(p99 <= Span::millis(5), "{device:?}, {limits:?}: {p99:?}");
+        assert!(
+            (1_500..3_000).contains(&limits.iter().sum::<u64>()),
+            "{device:?}, {limits:?}"
+        );
+    }
+}
+
+#[test]
+fn without_pacing_that_device_has_a_p99_above_30_ms() {
+    let _planted = plant("flushes are not paced");
+    let mut model = Model::warmed(2, Device::Budgeted, Load::Open);
+
+    assert!(model.p99(Span::seconds(1)) > Span::millis(30));
+}
+
+#[test]
+fn the_limit_is_probed_without_harm_and_ends_when_the_device_gives_more() {
+    let mut model = Model::warmed(2, Device::Budgeted, Load::Open);
+
+    let p99 = model.p99(Span::seconds(30));
+    assert!(p99 <= Span::millis(5), "{p99:?}");
+    model.device = Device::Unlimited;
+    model.run(Load::Open, Span::seconds(40));
+
+    assert_eq!(model.limits(), [0; 0]);
+}
+
+#[test]
+fn no_limit_stays_where_it_does_not_help() {
+    for (device, load) in [
+        (Device::Unlimited, Load::Open),
+        (Device::Pausing, Load::Open),
+        (Device::Budgeted, Load::Closed(1)),
+        (Device::Budgeted, Load::Closed(4)),
+    ] {
+        let model = Model::warmed(1, device, load);
+
+        assert_eq!(model.limits(), [0; 0], "{device:?}, {load:?}");
+    }
+}
+
+#[test]
+fn an_entry_after_a_pause_is_flushed_at_once_in_spite_of_a_limit() {
+    let mut model = Model::warmed(1, Device::Budgeted, Load::Open);
+    model.run(Load::Closed(0), Span::millis(10));
+
+    let latencies = model.run(Load::Closed(1), Span(SERVICE.0 + STEP.0));
+
+    assert_eq!((model.limits().len(), latencies), (1, vec![SERVICE]));
+}

@@ -1,0 +1,155 @@
+//! Paces small write groups on a device that limits its operations per second.
+//!
+//! Such a device serves a burst at full speed, and then stalls until its budget is refilled. Fewer
+//! and fuller groups avoid the stalls. So if writes stall repeatedly, the rate that the journal has
+//! reached is taken for its share of the device, and it stays a little below that. Shards of one
+//! disk see the same stalls and decide at the same times, so their shares add up to the device's
+//! rate without any messages.
+//!
+//! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
+//! So a new limit is on trial: it is dropped if the stalls go on, or if fewer entries get through.
+
+use crate::base::{Span, Ticks};
+
+/// Decisions are made at multiples of this time, from what was seen since the last one.
+const WINDOW: Span = Span::millis(500);
+/// Larger groups are limited by the device's bandwidth. They neither wait nor count as stalls.
+pub const PACED_BYTES_MAX: usize = 64 << 10;
+/// A write has stalled if it took this long, and `STALL_FACTOR` times as long as the fastest one.
+const STALL_MIN: Span = Span::millis(3);
+const STALL_FACTOR: u64 = 8;
+/// Writes that end within this time of each other have waited for the same stall.
+const SAME_STALL: Span = Span::millis(1);
+/// A window with this many stalls is throttled.
+const STALLS_MIN: u64 = 4;
+/// No limit is lower, in groups per second: a group waits for 5 ms at most.
+const RATE_MIN: u64 = 200;
+/// The limit, in percent of the rate that a throttled window has reached.
+const LIMIT_PERCENT: u64 = 80;
+/// A limit is dropped after this many throttled windows in a row.
+const THROTTLED_MAX: u32 = 3;
+/// A new limit is dropped if less than this percentage of the entries gets through.
+const ENTRIES_PERCENT_MIN: u64 = 90;
+/// How long a limit stays as it is, and how long none is tried after one was dropped.
+const HOLD: Span = Span::seconds(20);
+/// After that the limit rises by this percentage per window, as the device may give more by now.
+const RAISE_PERCENT: u64 = 5;
+/// It ends when it has risen to this multiple of the rate that was throttled.
+const RAISE_FACTOR_MAX: u64 = 4;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Window {
+    groups: u64,
+    entries: u64,
+    stalls: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Limit {
+    /// Groups per second.
+    rate: u64,
+    /// The last throttled window.
+    throttled: Window,
+    /// Throttled windows in a row. The limit is on trial while this is not zero.
+    in_a_row: u32,
+}
+
+#[derive(Debug, Default)]
+pub struct Pacer {
+    limit: Option<Limit>,
+    holds_until: Ticks,
+    window: Window,
+    window_ends: Ticks,
+    /// The journal's count of entries when the window began.
+    entries_before: u64,
+    fastest: Option<Span>,
+    stall_ended: Ticks,
+    next_write: Ticks,
+    /// Stalls since the start.
+    pub stalls: u64,
+}
+
+impl Window {
+    /// Returns the groups per second.
+    fn rate(self) -> u64 {
+        self.groups * Span::seconds(1).0 / WINDOW.0
+    }
+
+    /// Entries that did not share groups even during stalls come from a producer that waits.
+    fn is_throttled(self) -> bool {
+        self.stalls >= STALLS_MIN
+            && self.rate() > RATE_MIN
+            && self.entries > self.groups + self.stalls
+    }
+}
+
+impl Pacer {
+    /// Returns the limit in groups per second, if there is one.
+    pub fn rate(&self) -> Option<u64> {
+        self.limit.map(|limit| limit.rate)
+    }
+
+    /// Returns the earliest time for the next small group. After a pause it has passed.
+    pub fn next_write(&self) -> Ticks {
+        self.next_write
+    }
+
+    /// Notes that the write of a group begins. `entries` counts all that the journal has staged.
+    #[inline]
+    pub fn on_write(&mut self, now: Ticks, entries: u64) {
+        if now >= self.window_ends {
+            self.end_window(now, entries);
+        }
+        self.window.groups += 1;
+        if let Some(limit) = self.limit {
+            self.next_write = now + Span(Span::seconds(1).0 / limit.rate);
+        }
+    }
+
+    /// Notes that the write of a small group has ended.
+    #[inline]
+    pub fn on_written(&mut self, began: Ticks, now: Ticks) {
+        let took = now.since(began);
+        let fastest = *self
+            .fastest
+            .insert(self.fastest.map_or(took, |it| it.min(took)));
+        let has_stalled = took >= STALL_MIN && took.0 / STALL_FACTOR >= fastest.0;
+        if has_stalled && now >= self.stall_ended + SAME_STALL {
+            self.stall_ended = now;
+            self.window.stalls += 1;
+            self.stalls += 1;
+        }
+    }
+
+    #[cold]
+    fn end_window(&mut self, now: Ticks, entries: u64) {
+        let mut window = std::mem::take(&mut self.window);
+        window.entries = entries - std::mem::replace(&mut self.entries_before, entries);
+        self.window_ends = Ticks((now.0 + 1).next_multiple_of(WINDOW.0));
+        let is_held = now < self.holds_until;
+        let in_a_row = self.limit.map_or(0, |limit| limit.in_a_row);
+        let has_slowed = self.limit.is_some_and(|limit| {
+            // Random arrivals vary by the square root of their number.
+            let entries = window.entries + 3 * window.entries.isqrt();
+            in_a_row > 0 && 100 * entries < ENTRIES_PERCENT_MIN * limit.throttled.entries
+        });
+        if has_slowed || window.is_throttled() && in_a_row + 1 >= THROTTLED_MAX {
+            (self.limit, self.holds_until) = (None, now + HOLD);
+        } else if window.is_throttled() && (self.limit.is_some() || !is_held) {
+            self.holds_until = now + HOLD;
+            self.limit = Some(Limit {
+                rate: (window.rate() * LIMIT_PERCENT / 100).max(RATE_MIN),
+                throttled: window,
+                in_a_row: in_a_row + 1,
+            });
+        } else if let Some(limit) = &mut self.limit {
+            limit.in_a_row = 0;
+            if !is_held {
+                limit.rate += limit.rate * RAISE_PERCENT / 100;
+            }
+            if limit.rate > RAISE_FACTOR_MAX * limit.throttled.rate() {
+                self.limit = None;
+            }
+        }
+    }
+}
