@@ -119,6 +119,11 @@ pub enum Command {
         replicas: Replicas,
         kind: SetKind,
     },
+    /// As `PrepareSets`, for a relaxed topic.
+    PrepareRelaxedSets {
+        replicas: Replicas,
+        kind: SetKind,
+    },
     /// The leader of a set has seen that this process has all that is committed. `version` is that
     /// of the set, as the leader knows it.
     EnterInSync {
@@ -181,6 +186,10 @@ pub enum Command {
     ApplyMinimum {
         id: Uuid,
         configured: u16,
+    },
+    /// Moves a topic to relaxed sets or away from them, as its configs say.
+    ApplyDurability {
+        id: Uuid,
     },
     /// Deletes those of these replica sets that have no partitions.
     DeleteSets {

@@ -111,6 +111,7 @@ impl Metadata {
             | Command::FenceNode { .. }
             | Command::DrainNode { .. }
             | Command::PrepareSets { .. }
+            | Command::PrepareRelaxedSets { .. }
             | Command::EnterInSync { .. }
             | Command::DistrustLeader { .. }
             | Command::LeaveInSync { .. }
@@ -121,6 +122,7 @@ impl Metadata {
             | Command::ElectReported { .. }
             | Command::ElectUnclean { .. } => self.decide_of_elections(command),
             Command::ApplyMinimum { id, configured } => self.apply_minimum(*id, *configured),
+            Command::ApplyDurability { id } => self.apply_durability(*id),
             Command::DeleteSets { sets } => self.delete_sets(sets),
         };
         let kind = self.relieved(kind?);
@@ -187,7 +189,8 @@ impl Metadata {
                 also,
             } => self.fence((*node, *process), *at, also),
             Command::DrainNode { node, process } => self.drain(*node, *process),
-            Command::PrepareSets { replicas, kind } => self.prepare(replicas, kind),
+            Command::PrepareSets { replicas, kind } => self.prepare(replicas, kind, false),
+            Command::PrepareRelaxedSets { replicas, kind } => self.prepare(replicas, kind, true),
             Command::EnterInSync {
                 set,
                 version,
@@ -289,8 +292,8 @@ impl Metadata {
             name: name.into(),
             id,
             overrides: configs.clone(),
+            runs: vec![self.new_run(0, partitions, placement, self.is_relaxed(name, &config))?],
             config: Arc::new(config),
-            runs: vec![self.new_run(0, partitions, placement)?],
         };
         Ok(ChangeKind::Topic {
             topic: Arc::new(topic),
@@ -306,7 +309,8 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.known(id)?);
         let from = topic.partition_count();
-        let run = self.new_run(from, total, placement)?;
+        let is_relaxed = self.is_relaxed(&topic.name, &topic.config);
+        let run = self.new_run(from, total, placement, is_relaxed)?;
         let mut sets = run.sets.iter().filter_map(|id| self.set(*id));
         if sets.any(|set| set.kind != topic.with_own_minimum(&set.kind, set.nodes.len())) {
             return Err(Refusal::Outdated);
@@ -384,7 +388,13 @@ impl Metadata {
     }
 
     /// Partitions `first .. total` of a topic.
-    fn new_run(&self, first: u32, total: u32, placement: &Placement) -> Result<Run, Refusal> {
+    fn new_run(
+        &self,
+        first: u32,
+        total: u32,
+        placement: &Placement,
+        is_relaxed: bool,
+    ) -> Result<Run, Refusal> {
         let (min, max) = (first + 1, PARTITIONS_PER_TOPIC_MAX);
         if total < min || total > max {
             let found = total;
@@ -397,7 +407,10 @@ impl Metadata {
         }
         let (shards, sets) = match placement {
             Placement::Replicated { replicas, kind } => {
-                let sets = self.sets_for(count, replicas, kind)?;
+                // A proposer with older metadata may have prepared the other sets. The controller
+                // then moves the topic.
+                let sets = |is_relaxed| self.sets_for(count, replicas, kind, is_relaxed);
+                let sets = sets(is_relaxed).or_else(|_| sets(!is_relaxed))?;
                 sets.iter().map(|set| (set.shard, set.id)).unzip()
             }
             Placement::Spread | Placement::Among(_) | Placement::Listed(_) => {

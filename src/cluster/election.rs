@@ -12,6 +12,9 @@
 //!    comparison cannot mistake a crash for a rollback. It needs the rolled-back log to be a prefix
 //!    of the complete one, so the position is also recorded after each truncation.
 //!
+//! In a relaxed set a power cut is enough to take committed records. What remains is a prefix, so
+//! the comparison finds the complete log, and it waits for every eligible replica without a timeout.
+//!
 //! An unclean election, which only an operator starts, uses the same reports.
 
 use std::cmp::Reverse;

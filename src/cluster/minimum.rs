@@ -17,7 +17,7 @@ use super::replicate::REPAIR_LEVEL;
 use super::topic::Topic;
 
 /// Topics that move at a time. The rest follows once these changes are applied.
-const TOPICS_MOVED_MAX: usize = 64;
+pub(super) const TOPICS_MOVED_MAX: usize = 64;
 
 impl Topic {
     /// `kind` with this topic's own minimum, if it has one. The node that proposes a command names

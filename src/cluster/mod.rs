@@ -34,6 +34,7 @@ pub mod timeouts;
 pub mod topic;
 
 mod belonging;
+mod durability;
 mod encode;
 mod invariants;
 mod lost;
@@ -60,6 +61,7 @@ pub use name::{BadTopicName, check_topic_name};
 pub use quorum_log::{Letter, QuorumLog};
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MINIMUM, ReplicaSet, SetId, SetKind};
+pub(crate) use replicate::RELAXED_LEVEL;
 pub use replicate::{ENDS_LEVEL, LEVEL, MOVING_LEVEL, PASSING_LEVEL, RENEWING_LEVEL, REPAIR_LEVEL};
 pub use topic::{INTERNAL_TOPICS, PartitionPlace, Topic};
 pub use uuid::Uuid;

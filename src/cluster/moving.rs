@@ -143,7 +143,10 @@ impl Metadata {
         // The reports are about the partitions of the former set.
         wanted.candidates.logs.clear();
         let is_such = |set: &ReplicaSet| {
-            set.shard == wanted.shard && set.nodes == wanted.nodes && set.kind == wanted.kind
+            set.shard == wanted.shard
+                && set.nodes == wanted.nodes
+                && set.kind == wanted.kind
+                && set.is_relaxed == wanted.is_relaxed
         };
         let sorted = |nodes: &[NodeId]| BTreeSet::from_iter(nodes.iter().copied());
         let is_like = |set: &ReplicaSet| {

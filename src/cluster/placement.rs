@@ -28,12 +28,13 @@ impl Metadata {
         &self,
         replicas: &Replicas,
         kind: &SetKind,
+        is_relaxed: bool,
     ) -> Result<ChangeKind, Refusal> {
         let wanted = match replicas {
             Replicas::Factor(factor) => self.current_layout(*factor)?,
             Replicas::Listed(lists) => self.listed(lists)?,
         };
-        let existing = self.sets_of_kind(kind);
+        let existing = self.sets_of_kind(kind, is_relaxed);
         let mut existing: BTreeSet<_> = existing.map(|set| (set.shard, &set.nodes)).collect();
         let epoch = self.next_epoch();
         let mut sets: Vec<ReplicaSet> = Vec::new();
@@ -43,6 +44,7 @@ impl Metadata {
             }
             let id = SetId(self.next_set + sets.len() as u32);
             let mut set = ReplicaSet::new(id, *shard, nodes.clone(), kind.clone(), epoch);
+            set.is_relaxed = is_relaxed;
             let absent = nodes.iter().filter(|node| !self.is_there(**node));
             absent.for_each(|node| set.forget(*node));
             if set.leader.is_none() {
@@ -64,7 +66,7 @@ impl Metadata {
         let mut unused: BTreeSet<SetId> = unused.map(|set| set.id).collect();
         for (factor, kind) in usual {
             let mut layout = BTreeSet::from_iter(self.layout(&nodes, usize::from(*factor)));
-            let mut sets: Vec<&Arc<ReplicaSet>> = self.sets_of_kind(kind).collect();
+            let mut sets: Vec<&Arc<ReplicaSet>> = self.sets_of_kind(kind, false).collect();
             // Of several sets with one assignment, a set in use makes the others needless.
             sets.sort_by_key(|set| self.set_load(set.id) == 0);
             for set in sets {
@@ -99,13 +101,14 @@ impl Metadata {
         count: u32,
         replicas: &Replicas,
         kind: &SetKind,
+        is_relaxed: bool,
     ) -> Result<Vec<Arc<ReplicaSet>>, Refusal> {
         let mut led = BTreeMap::<(NodeId, ShardId), u32>::new();
         for set in self.sets() {
             *led.entry((set.nodes[0], set.shard)).or_default() += self.set_load(set.id);
         }
         let led = |set: &ReplicaSet| led[&(set.nodes[0], set.shard)];
-        let sets = self.sets_of_kind(kind);
+        let sets = self.sets_of_kind(kind, is_relaxed);
         let sets: Vec<&Arc<ReplicaSet>> = sets.filter(|set| self.is_linked(set.shard)).collect();
         let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
             Replicas::Factor(factor) => {
@@ -172,9 +175,14 @@ impl Metadata {
         (0..rounds).flat_map(round).collect()
     }
 
-    fn sets_of_kind<'a>(&'a self, kind: &'a SetKind) -> impl Iterator<Item = &'a Arc<ReplicaSet>> {
-        self.sets()
-            .filter(move |set| set.kind == *kind && set.joining.is_none())
+    fn sets_of_kind<'a>(
+        &'a self,
+        kind: &'a SetKind,
+        is_relaxed: bool,
+    ) -> impl Iterator<Item = &'a Arc<ReplicaSet>> {
+        self.sets().filter(move |set| {
+            set.kind == *kind && set.is_relaxed == is_relaxed && set.joining.is_none()
+        })
     }
 
     /// True if every node has this shard. A shard has links only to shards of its number, and the

@@ -50,6 +50,9 @@ pub struct ReplicaSet {
     /// The preferred leader first. Fixed for the life of the set.
     pub nodes: Vec<NodeId>,
     pub kind: SetKind,
+    /// Records may be committed before they are flushed: see `durability`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_relaxed: bool,
     /// One of `in_sync`; None while none of those that may lead is there.
     pub leader: Option<NodeId>,
     /// Drawn anew at each election.
@@ -88,6 +91,7 @@ impl ReplicaSet {
             eligible: Vec::new(),
             candidates: Candidates::default(),
             joining: None,
+            is_relaxed: false,
             nodes,
             kind,
             epoch,

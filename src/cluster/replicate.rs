@@ -21,8 +21,8 @@ use crate::log::LeaderEpoch;
 /// transactions that renew their producers. 3: configurations of groups. 4: batches that are passed
 /// on to the next leader. 5: where partitions end, for the lag of share groups. 6: partitions with
 /// records that get more replicas. 7: partitions that were on one disk only, and are lost.
-/// 8: see `REPAIR_LEVEL`.
-pub const LEVEL: u16 = REPAIR_LEVEL;
+/// 8: see `REPAIR_LEVEL`. 9: relaxed replica sets.
+pub const LEVEL: u16 = RELAXED_LEVEL;
 const REPLICATING_LEVEL: u16 = 1;
 pub const RENEWING_LEVEL: u16 = 2;
 pub(super) const GROUP_CONFIG_LEVEL: u16 = 3;
@@ -33,6 +33,8 @@ pub(super) const LOST_LEVEL: u16 = 7;
 /// Repair of damaged ranges, detection of rolled-back disks, unclean elections, and the peer frames
 /// and commands that came with them.
 pub const REPAIR_LEVEL: u16 = 8;
+/// Replica sets whose records are committed before they are flushed, and their peer frames.
+pub(crate) const RELAXED_LEVEL: u16 = 9;
 
 impl Metadata {
     /// What every node understands. A change of a new kind must wait for it: an older node could

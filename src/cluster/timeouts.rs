@@ -56,7 +56,9 @@ impl Timeouts {
         let before = std::mem::take(&mut self.reported_since);
         let mut overdue = Vec::new();
         for set in known.sets().filter(|set| set.leader.is_none()) {
-            if set.reported_eligible().is_empty() {
+            // In a relaxed set the missing replica may be the only one with all committed records.
+            let must_wait = set.is_relaxed && !crate::base::is_planted("relaxed sets do not wait");
+            if must_wait || set.reported_eligible().is_empty() {
                 continue;
             }
             let since = before.get(&set.id).copied().unwrap_or(now);

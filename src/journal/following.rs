@@ -11,10 +11,34 @@ use super::entry::{Entry, EntryHead, Index, Sequence, Slice, StreamId};
 use super::format::group::{HEADER_BYTES, Header, Kind, ROW_BYTES, Row, get_u64};
 use super::journal::Journal;
 
-/// A sealed write group that is still in memory.
+/// A write group that is still in memory, or its last rows.
 #[derive(Clone, Copy, Debug)]
 pub struct TailGroup<'a> {
     bytes: &'a Bytes,
+    sequence: Sequence,
+    table_at: usize,
+    rows: usize,
+    payloads_at: usize,
+}
+
+/// A copy of the newest rows of the open write group, and of their payloads.
+#[derive(Debug)]
+pub(crate) struct OpenRows {
+    bytes: Bytes,
+    sequence: Sequence,
+    pub count: usize,
+}
+
+impl OpenRows {
+    pub fn group(&self) -> TailGroup<'_> {
+        TailGroup {
+            bytes: &self.bytes,
+            sequence: self.sequence,
+            table_at: 0,
+            rows: self.count,
+            payloads_at: self.count * ROW_BYTES,
+        }
+    }
 }
 
 /// An entry of a sealed group.
@@ -40,13 +64,45 @@ impl Journal {
     ) -> Option<impl ExactSizeIterator<Item = TailGroup<'_>>> {
         let count = self.sealed().0.saturating_sub(last.0);
         let groups = self.writer.cache.newest(count)?;
-        Some(groups.map(|bytes| TailGroup { bytes }))
+        Some(groups.map(TailGroup::sealed))
+    }
+
+    /// Returns the rows of the open group after the first `skipped`.
+    pub(crate) fn open_rows(&mut self, skipped: usize) -> OpenRows {
+        let (bytes, count) = self.writer.appender.copy_open_rows(skipped);
+        OpenRows {
+            bytes: bytes.into(),
+            sequence: self.staged(),
+            count,
+        }
     }
 }
 
 impl<'a> TailGroup<'a> {
+    fn sealed(bytes: &'a Bytes) -> Self {
+        let table = Header::read(bytes).map_or(0..0, |header| header.table());
+        Self {
+            bytes,
+            sequence: Sequence(get_u64(bytes, 16)),
+            table_at: table.start,
+            rows: table.len() / ROW_BYTES,
+            payloads_at: HEADER_BYTES,
+        }
+    }
+
     pub fn sequence(self) -> Sequence {
-        Sequence(get_u64(self.bytes, 16))
+        self.sequence
+    }
+
+    /// Returns the group without its first `count` rows.
+    pub(crate) fn skip(self, count: usize) -> Self {
+        let last = self.rows().take(count).last();
+        Self {
+            table_at: self.table_at + count * ROW_BYTES,
+            rows: self.rows - count,
+            payloads_at: last.map_or(self.payloads_at, |(_, _, payload)| payload.end),
+            ..self
+        }
     }
 
     /// Its entries in the order of staging; not what the journal wrote for itself.
@@ -68,8 +124,8 @@ impl<'a> TailGroup<'a> {
 
     /// Each row, where it is, and where its payload is.
     fn rows(self) -> impl Iterator<Item = (Row, usize, Range<usize>)> {
-        let table = Header::read(self.bytes).map_or(0..0, |header| header.table());
-        let mut end = HEADER_BYTES;
+        let table = self.table_at..self.table_at + self.rows * ROW_BYTES;
+        let mut end = self.payloads_at;
         table.step_by(ROW_BYTES).map_while(move |at| {
             let row = Row::read(&self.bytes[at..at + ROW_BYTES])?;
             let start = end;

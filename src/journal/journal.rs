@@ -167,6 +167,16 @@ impl Journal {
         self.writer.enable_write_buffer();
     }
 
+    /// Makes the write of every group durable. Groups of relaxed entries still linger before it.
+    pub(crate) fn flush_every_group(&mut self) {
+        self.writer.appender.flushes_every_group = true;
+    }
+
+    /// Has all that is staged written without lingering, because somebody waits for its flush.
+    pub(crate) fn end_linger(&mut self) {
+        self.writer.end_linger();
+    }
+
     /// Returns the copy of the entry that was just staged, if it has one in the write buffer. The
     /// entry survives a kill once `stored_copy` has reached that, or once its group is written.
     pub(crate) fn last_copy(&self) -> Option<CopyNumber> {

@@ -37,6 +37,7 @@ pub mod retention_clock;
 mod damage;
 mod rebuild;
 mod recovery;
+mod relaxed_sets;
 mod resync;
 mod snapshot;
 

@@ -185,8 +185,22 @@ impl Partition {
         end.max(self.log_start)
     }
 
+    /// As `TopicConfig::flush_within`. Of replicated partitions, only those in the `relaxed` sets
+    /// may have unflushed records.
+    pub fn flush_within(&self, unflushed: u64, relaxed: &BTreeSet<SetNumber>) -> Option<Span> {
+        let within = self.config.flush_within(unflushed);
+        within.filter(|_| self.set().is_none_or(|set| relaxed.contains(&set)))
+    }
+
     /// The batch as the journal takes it.
-    pub fn entry<'a>(&self, stamped: &'a Stamped, batch: &'a CheckedBatch) -> Entry<'a> {
+    pub fn entry<'a>(
+        &self,
+        stamped: &'a Stamped,
+        batch: &'a CheckedBatch,
+        relaxed: &BTreeSet<SetNumber>,
+    ) -> Entry<'a> {
+        let unflushed = u64::from(self.unflushed) + batch.header.count as u64;
+        let flush_within = self.flush_within(unflushed, relaxed);
         Entry {
             stream: self.stream,
             first: self.end.into(),
@@ -197,14 +211,9 @@ impl Partition {
             head: stamped.head(),
             body: stamped.body(batch),
             body_sum: stamped.body_sum(),
-            // What replicas have is acknowledged once it is flushed on all: none may be slow.
-            flush_within: match self.set() {
-                Some(_) => None,
-                None => {
-                    let unflushed = u64::from(self.unflushed) + batch.header.count as u64;
-                    self.config.flush_within(unflushed)
-                }
-            },
+            // A coordinator does not write a marker twice, so a lost one would leave its
+            // transaction open for good.
+            flush_within: flush_within.filter(|_| !batch.header.is_control()),
         }
     }
 

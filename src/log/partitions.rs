@@ -117,6 +117,8 @@ pub struct Partitions {
     pub(super) short: BTreeSet<SetNumber>,
     /// Those that other nodes have, too.
     pub(super) shared: BTreeSet<SetNumber>,
+    /// Those in which records may be committed before they are flushed.
+    pub(super) relaxed: BTreeSet<SetNumber>,
     /// What this disk has lost, until it is repaired.
     pub(super) damage: Damage,
     /// High watermarks from the last clean stop, until their partitions have entered their sets.
@@ -155,6 +157,7 @@ impl Partitions {
             led: BTreeSet::new(),
             short: BTreeSet::new(),
             shared: BTreeSet::new(),
+            relaxed: BTreeSet::new(),
             damage: Damage::default(),
             saved_high_watermarks: BTreeMap::new(),
             compacted: BTreeMap::new(),
@@ -210,7 +213,7 @@ impl Partitions {
             Verdict::Repeated(kept) => return self.repeat(place, kept, token).map(Append::Done),
             Verdict::Unfinished => return Ok(Append::Unfinished),
         };
-        let entry = partition.entry(&stamped, batch);
+        let entry = partition.entry(&stamped, batch, &self.relaxed);
         let relaxed = entry.flush_within.is_some();
         let placed = journal.stage(&entry)?;
         let producers = partition.producers.len();
@@ -219,15 +222,13 @@ impl Partitions {
             .changed(producers, &mut partition.producers);
         let pending = Pending {
             group: placed.group,
+            copy: journal.last_copy(),
             stream,
             end: partition.end,
             bytes: batch.bytes.len() as u32,
             token,
         };
-        match journal.last_copy() {
-            Some(copy) => self.pending.push_copied(copy, pending),
-            None => self.pending.push_of(partition.set(), pending, relaxed),
-        }
+        self.pending.push_of(partition.set(), pending, relaxed);
         Ok(Append::Done(Appended {
             base_offset,
             log_append_time: stamped.append_time(),
@@ -304,10 +305,10 @@ impl Partitions {
     /// answered. O(what changed). Call it after journal completions, and after `delete`.
     pub fn settle(&mut self, journal: &Journal, settled: &mut Settled) {
         let (flushed, written) = (journal.flushed(), journal.written());
-        self.pending.take_trusting(flushed, &mut settled.acked);
-        while let Some(pending) = (self.pending.pop(flushed, written))
-            .or_else(|| self.pending.pop_copied(journal.stored_copy(), written))
-        {
+        let stored = journal.stored_copy();
+        self.pending
+            .take_trusting(flushed, stored, &mut settled.acked);
+        while let Some(pending) = self.pending.pop(flushed, written, stored) {
             settled.acked.extend(pending.token);
             let Some(partition) = self.find_mut(pending.stream) else {
                 continue;
@@ -399,6 +400,7 @@ impl Partitions {
         self.watches.changed(stream);
         let pending = Pending {
             group: placed.group,
+            copy: None,
             stream,
             end: Offset(0),
             bytes: 0,

@@ -10,12 +10,20 @@ use crate::journal::{CopyNumber, Sequence, StreamId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pending {
     pub group: Sequence,
+    /// Its copy in the write buffer, by which it may take effect earlier.
+    pub copy: Option<CopyNumber>,
     pub stream: StreamId,
     /// The high watermark is at least this then.
     pub end: Offset,
     /// Bytes that become visible.
     pub bytes: u32,
     pub token: Option<AckToken>,
+}
+
+impl Pending {
+    fn is_reached(&self, group: Sequence, copy: CopyNumber) -> bool {
+        self.group <= group || self.copy.is_some_and(|own| own <= copy)
+    }
 }
 
 /// From this length on, what nobody waits for is merged. It only comes to that while replicas are
@@ -28,6 +36,8 @@ struct SetQueue {
     waiting: VecDeque<Pending>,
     /// Enough replicas hold everything up to this group.
     committed: Sequence,
+    /// Of a relaxed set that is led here: enough replicas hold the changes up to this copy.
+    committed_copy: CopyNumber,
     /// Changes that were left when some were last merged.
     merged: usize,
 }
@@ -43,6 +53,7 @@ impl SetQueue {
                 let next = kept.len();
                 let place = *newest.entry(pending.stream).or_insert(next);
                 if let Some(later) = kept.get_mut(place) {
+                    later.copy = None;
                     later.end = later.end.max(pending.end);
                     later.bytes = later.bytes.saturating_add(pending.bytes);
                     continue;
@@ -59,7 +70,7 @@ impl SetQueue {
 #[derive(Clone, Copy, Debug)]
 struct Trusting {
     set: SetNumber,
-    group: Sequence,
+    change: Pending,
     token: AckToken,
 }
 
@@ -71,23 +82,30 @@ pub(super) struct PendingQueue {
     strict: VecDeque<Pending>,
     /// Wait for the end of the write (`flush.messages`, `flush.ms`).
     relaxed: VecDeque<Pending>,
-    /// Wait until the write buffer has this copy, or else for the end of the write.
-    copied: VecDeque<(CopyNumber, Pending)>,
+    /// Wait until the write buffer has their copy, or else for the end of the write.
+    copied: VecDeque<Pending>,
     /// Wait until enough replicas hold them.
     sets: BTreeMap<SetNumber, SetQueue>,
     /// False only if nothing in `sets` is due. It saves a scan of them in every turn.
     may_be_due: bool,
-    /// Wait for the flush of a change that becomes visible later.
-    trusting: VecDeque<Trusting>,
+    /// Wait for the flush of a change that becomes visible later, and for the copy of one.
+    trusting: [VecDeque<Trusting>; 2],
+    /// Of the changes in sets that are led here: the last copy, and the last group of one without.
+    pub last_led_copy: CopyNumber,
+    pub last_led_uncopied: Sequence,
 }
 
 impl PendingQueue {
     /// A change of a partition, which may belong to a replica set.
     pub fn push_of(&mut self, set: Option<SetNumber>, pending: Pending, relaxed: bool) {
-        match set {
-            None => self.push(pending, relaxed),
-            Some(set) => self.push_to_set(set, pending),
+        let Some(set) = set else {
+            return self.push(pending, relaxed);
+        };
+        match pending.copy {
+            Some(copy) => self.last_led_copy = copy,
+            None => self.last_led_uncopied = pending.group,
         }
+        self.push_to_set(set, pending);
     }
 
     /// A change of a partition that belongs to a replica set.
@@ -111,14 +129,23 @@ impl PendingQueue {
         let last = queue.and_then(|queue| queue.waiting.back_mut());
         if let Some(last) = last.filter(|last| last.token == Some(token)) {
             last.token = None;
-            self.trusting.push_back(Trusting { set, group, token });
+            let change = Pending { group, ..*last };
+            let trusting = &mut self.trusting[usize::from(change.copy.is_some())];
+            trusting.push_back(Trusting { set, change, token });
         }
     }
 
-    /// Adds those for whom the own journal has flushed enough.
-    pub fn take_trusting(&mut self, flushed: Sequence, out: &mut Vec<AckToken>) {
-        while let Some(first) = self.trusting.pop_front_if(|it| it.group <= flushed) {
-            out.push(first.token);
+    /// Adds those for whom the own journal has flushed or copied enough.
+    pub fn take_trusting(
+        &mut self,
+        flushed: Sequence,
+        stored: CopyNumber,
+        out: &mut Vec<AckToken>,
+    ) {
+        for queue in &mut self.trusting {
+            while let Some(first) = queue.pop_front_if(|it| it.change.is_reached(flushed, stored)) {
+                out.push(first.token);
+            }
         }
     }
 
@@ -126,6 +153,13 @@ impl PendingQueue {
     pub fn commit(&mut self, set: SetNumber, up_to: Sequence) {
         let queue = self.sets.entry(set).or_default();
         queue.committed = queue.committed.max(up_to);
+        self.may_be_due |= !queue.waiting.is_empty();
+    }
+
+    /// Enough replicas hold the changes of the set that have copies up to this one.
+    pub fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
+        let queue = self.sets.entry(set).or_default();
+        queue.committed_copy = up_to;
         self.may_be_due |= !queue.waiting.is_empty();
     }
 
@@ -138,7 +172,15 @@ impl PendingQueue {
         queue.waiting = others;
         self.may_be_due = true;
         let own: VecDeque<Pending> = own;
-        own.into_iter().for_each(|it| self.push_to_set(to, it));
+        for pending in own {
+            self.push_to_set(
+                to,
+                Pending {
+                    copy: None,
+                    ..pending
+                },
+            );
+        }
     }
 
     /// Who waits until enough replicas of the set hold something.
@@ -158,18 +200,16 @@ impl PendingQueue {
     /// `group`. Returns the tokens that waited, none of which may be acknowledged by this.
     pub fn begin_anew(&mut self, set: SetNumber, group: Sequence) -> Vec<AckToken> {
         let mut refused = Vec::new();
-        self.trusting.retain(|it| {
-            if it.set == set {
-                refused.push(it.token);
-            }
-            it.set != set
-        });
+        for queue in &mut self.trusting {
+            refused.extend(queue.iter().filter(|it| it.set == set).map(|it| it.token));
+            queue.retain(|it| it.set != set);
+        }
         let queue = self.sets.entry(set).or_default();
         queue.committed = Sequence(0);
         self.may_be_due = true;
         let all = queue.waiting.iter_mut();
         let tokens = all.filter_map(|pending| {
-            pending.group = group;
+            (pending.group, pending.copy) = (group, None);
             pending.token.take()
         });
         refused.extend(tokens);
@@ -178,24 +218,13 @@ impl PendingQueue {
 
     pub fn push(&mut self, pending: Pending, relaxed: bool) {
         let queue = match relaxed {
+            _ if pending.copy.is_some() => &mut self.copied,
             true => &mut self.relaxed,
             false => &mut self.strict,
         };
         let last = queue.back().map_or(Sequence(0), |last| last.group);
         assert!(last <= pending.group, "groups go back: {last:?}");
         queue.push_back(pending);
-    }
-
-    /// A relaxed change that has a copy in the write buffer.
-    pub fn push_copied(&mut self, copy: CopyNumber, pending: Pending) {
-        self.copied.push_back((copy, pending));
-    }
-
-    /// Returns the next change with a copy that survives a kill by now.
-    pub fn pop_copied(&mut self, stored: CopyNumber, written: Sequence) -> Option<Pending> {
-        let copied = &mut self.copied;
-        let first = copied.pop_front_if(|(copy, it)| *copy <= stored || it.group <= written);
-        first.map(|(_, pending)| pending)
     }
 
     /// `token` waits, too, for the batch that ends at `end` of `stream`. False: none is on its way.
@@ -206,13 +235,14 @@ impl PendingQueue {
         // repetition may wait a moment longer than it must.
         let behind = |last: &Pending| Pending {
             group: last.group,
+            copy: None,
             stream,
             end: Offset(0),
             bytes: 0,
             token,
         };
         let sets = self.sets.values_mut().map(|set| &mut set.waiting);
-        for queue in [&mut self.strict, &mut self.relaxed]
+        for queue in [&mut self.strict, &mut self.relaxed, &mut self.copied]
             .into_iter()
             .chain(sets)
         {
@@ -223,31 +253,35 @@ impl PendingQueue {
                 return true;
             }
         }
-        if let Some((copy, last)) = self.copied.back()
-            && self.copied.iter().any(|(_, pending)| covers(pending))
-        {
-            self.copied.push_back((*copy, behind(last)));
-            return true;
-        }
         false
     }
 
     /// The next change that is durable, given how far the journal has come.
-    pub fn pop(&mut self, flushed: Sequence, written: Sequence) -> Option<Pending> {
-        let ready = |queue: &VecDeque<Pending>, reached: Sequence| {
-            queue.front().is_some_and(|first| first.group <= reached)
+    pub fn pop(
+        &mut self,
+        flushed: Sequence,
+        written: Sequence,
+        stored: CopyNumber,
+    ) -> Option<Pending> {
+        let ready = |queue: &VecDeque<Pending>, group, copy| {
+            queue
+                .front()
+                .is_some_and(|first| first.is_reached(group, copy))
         };
-        if ready(&self.strict, flushed) {
+        if ready(&self.strict, flushed, stored) {
             return self.strict.pop_front();
         }
-        if ready(&self.relaxed, written.max(flushed)) {
+        if ready(&self.relaxed, written.max(flushed), stored) {
             return self.relaxed.pop_front();
+        }
+        if ready(&self.copied, written, stored) {
+            return self.copied.pop_front();
         }
         if !self.may_be_due {
             return None;
         }
         let mut sets = self.sets.values_mut();
-        let due = sets.find(|set| ready(&set.waiting, set.committed));
+        let due = sets.find(|set| ready(&set.waiting, set.committed, set.committed_copy));
         self.may_be_due = due.is_some();
         due?.waiting.pop_front()
     }
@@ -261,10 +295,10 @@ impl PendingQueue {
         let trusting = std::mem::take(&mut self.trusting);
         strict
             .chain(relaxed)
-            .chain(self.copied.drain(..).map(|(_, pending)| pending))
+            .chain(self.copied.drain(..))
             .chain(sets)
             .filter_map(|pending| pending.token)
-            .chain(trusting.into_iter().map(|it| it.token))
+            .chain(trusting.into_iter().flatten().map(|it| it.token))
             .collect()
     }
 }
@@ -276,6 +310,7 @@ mod tests {
     fn pending(group: u64, stream: u64, end: i64) -> Pending {
         Pending {
             group: Sequence(group),
+            copy: None,
             stream: StreamId(stream),
             end: Offset(end),
             bytes: 10,
@@ -284,7 +319,7 @@ mod tests {
     }
 
     fn popped(queue: &mut PendingQueue, flushed: u64, written: u64) -> Vec<u64> {
-        std::iter::from_fn(|| queue.pop(Sequence(flushed), Sequence(written)))
+        std::iter::from_fn(|| queue.pop(Sequence(flushed), Sequence(written), CopyNumber(0)))
             .filter_map(|pending| Some(pending.token?.0))
             .collect()
     }
@@ -319,7 +354,7 @@ mod tests {
         let (mut queue, set) = (PendingQueue::default(), SetNumber(1));
         let flushed = |queue: &mut PendingQueue, group: u64| {
             let mut out = Vec::new();
-            queue.take_trusting(Sequence(group), &mut out);
+            queue.take_trusting(Sequence(group), CopyNumber(0), &mut out);
             out
         };
         for group in 1..=3 {
@@ -353,7 +388,7 @@ mod tests {
         assert!(queue.sets[&set].waiting.len() <= MERGED_MIN);
 
         queue.commit(set, Sequence(count));
-        let all = std::iter::from_fn(|| queue.pop(Sequence(0), Sequence(0)));
+        let all = std::iter::from_fn(|| queue.pop(Sequence(0), Sequence(0), CopyNumber(0)));
         let all: Vec<Pending> = all.collect();
 
         assert!(all.is_sorted_by_key(|it| it.group));

@@ -280,7 +280,11 @@ impl Partitions {
         if first != partition.end {
             return Ok(Followed::Gap);
         }
-        journal.stage(entry)?;
+        let flush_within = partition.flush_within(0, &self.relaxed);
+        journal.stage(&Entry {
+            flush_within,
+            ..*entry
+        })?;
         let producers = partition.producers.len();
         partition.took(&head, now.ticks);
         self.producer_count
@@ -381,6 +385,7 @@ impl Partition {
 fn pending(group: Sequence, stream: StreamId, end: Offset, bytes: u32) -> Pending {
     Pending {
         group,
+        copy: None,
         stream,
         end,
         bytes,
@@ -555,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replicated_record_is_flushed_at_once_whatever_its_topic_allows() {
+    fn a_replicated_record_is_flushed_at_once_unless_its_set_is_relaxed() {
         let mut world = World::with(&[("flush.messages", "1000000")]);
         world.partitions.enter_set(P, SetNumber(1));
         world.partitions.lead_set(SetNumber(1), true);

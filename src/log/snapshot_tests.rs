@@ -105,7 +105,7 @@ impl World {
             ) => return,
             Err(other) => panic!("{other:?}"),
         };
-        let entry = self.live.entry(&stamped, &batch);
+        let entry = self.live.entry(&stamped, &batch, &Default::default());
         self.entries.push(EntryHead {
             stream: entry.stream,
             first: entry.first,

@@ -5,11 +5,12 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
+use super::relaxed::StagedFrame;
 use super::replicator::{Replicator, Role, ShardStorage};
 use crate::base::{NodeId, Now};
 use crate::cluster::SetId;
-use crate::journal::{Entry, JournalError, Sequence, StreamId};
-use crate::log::{Followed, LeaderEpoch, LogError};
+use crate::journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
+use crate::log::{Followed, LeaderEpoch, LogError, SetNumber};
 
 /// What came on a link and is not dealt with, and what is to be confirmed.
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ pub struct Receiving {
     staged: VecDeque<Sequence>,
     /// Those that are.
     stored: u64,
+    /// Frames with entries of relaxed sets that do not survive a kill yet.
+    relaxed: VecDeque<StagedFrame>,
 }
 
 impl Receiving {
@@ -29,9 +32,28 @@ impl Receiving {
         self.staged.push_back(group);
     }
 
+    /// Notes that the last frame has entries of relaxed sets. `copy`: as in `StagedFrame`.
+    fn took_relaxed(&mut self, group: Sequence, copy: Option<CopyNumber>) {
+        let number = self.stored + self.staged.len() as u64;
+        self.relaxed.push_back(StagedFrame {
+            number,
+            group,
+            copy,
+        });
+    }
+
+    /// Returns a `Frame::Buffered`, if it would say more than the frames that were sent before.
+    pub fn buffered(&mut self, journal: &Journal) -> Option<Frame> {
+        let safe = std::iter::from_fn(|| self.relaxed.pop_front_if(|it| it.survives_kill(journal)));
+        let frames = safe.last()?.number;
+        (frames > self.stored).then_some(Frame::Buffered { frames })
+    }
+
     /// True if a frame waits to be handled, or can be confirmed.
     pub fn has_work(&self, flushed: Sequence) -> bool {
-        !self.inbox.is_empty() || self.staged.front().is_some_and(|own| *own <= flushed)
+        !self.inbox.is_empty()
+            || !self.relaxed.is_empty()
+            || self.staged.front().is_some_and(|own| *own <= flushed)
     }
 
     /// How many frames can be confirmed, if there are more than before.
@@ -64,12 +86,37 @@ impl Replicator {
         &mut self,
         from: NodeId,
         entries: &Entries,
+        may_linger: bool,
         seat: &mut ShardStorage<'_>,
         now: Now,
     ) -> Result<(), Trouble> {
         if entries.version > self.version && !planted!(self, UnknownPassedOver) {
             return Err(Trouble::Later);
         }
+        let copy = self.store_all(from, entries, seat, now)?;
+        if !may_linger || copy.is_none() {
+            seat.journal.end_linger();
+        }
+        if let Some(link) = self.links.get_mut(&from) {
+            let is_known = planted!(self, RepetitionConfirmed) && entries.rows.is_empty();
+            let newest = seat.journal.newest_staged();
+            link.receiving
+                .took(if is_known { Sequence(0) } else { newest });
+            if entries.has_relaxed_set(seat) {
+                link.receiving.took_relaxed(newest, copy);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the entries and log start offsets of a frame. Returns its `StagedFrame::copy`.
+    fn store_all(
+        &mut self,
+        from: NodeId,
+        entries: &Entries,
+        seat: &mut ShardStorage<'_>,
+        now: Now,
+    ) -> Result<Option<CopyNumber>, Trouble> {
         let payloads = match entries.payloads.as_slice() {
             [one] => one.clone(),
             several => Bytes::from(several.concat()),
@@ -79,6 +126,7 @@ impl Replicator {
         let mut named =
             runs.flat_map(|it| std::iter::repeat_n((it.set, it.epoch), it.count as usize));
         let mut refused = BTreeSet::new();
+        let mut copy = Some(CopyNumber(0));
         for row in entries.rows.chunks(Entry::ROW_BYTES) {
             let length = Entry::payload_bytes(row).ok_or(Trouble::Malformed)?;
             let (payload, behind) = rest.split_at_checked(length).ok_or(Trouble::Malformed)?;
@@ -89,6 +137,13 @@ impl Replicator {
                 let followed = seat
                     .partitions
                     .follow(seat.journal, &entry, entries.group, now)?;
+                if subject
+                    .1
+                    .is_some_and(|(set, _)| seat.partitions.is_relaxed(SetNumber(set.0)))
+                {
+                    let is_taken = followed == Followed::Taken;
+                    copy = copy.and(seat.journal.last_copy()).filter(|_| is_taken);
+                }
                 Ok(followed != Followed::Gap)
             })?;
         }
@@ -102,13 +157,7 @@ impl Replicator {
         if !rest.is_empty() {
             return Err(Trouble::Malformed);
         }
-        if let Some(link) = self.links.get_mut(&from) {
-            let is_known = planted!(self, RepetitionConfirmed) && entries.rows.is_empty();
-            let newest = seat.journal.newest_staged();
-            link.receiving
-                .took(if is_known { Sequence(0) } else { newest });
-        }
-        Ok(())
+        Ok(copy)
     }
 
     /// Stores one entry or log start offset of a partition, which the leader has in the set

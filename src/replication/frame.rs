@@ -14,6 +14,9 @@ pub const HISTORIES_MAX: usize = 2_000;
 const BEGIN: [u8; 2] = [1, 10];
 const HOLDS: [u8; 2] = [2, 9];
 const ENTRIES: [u8; 2] = [4, 8];
+/// First bytes of the frames of metadata level 9. The first is followed by an `Entries` frame.
+const RELAXED_ENTRIES: u8 = 11;
+const BUFFERED: u8 = 12;
 
 /// One message of a link. Those of one direction arrive in order, each once.
 ///
@@ -49,6 +52,10 @@ pub enum Frame {
     },
     /// From the leader: entries in the order of its journal.
     Entries(Entries),
+    /// As `Entries`, if nobody waits for their flush. The follower's write group may linger.
+    RelaxedEntries(Entries),
+    /// From a follower: the entries of relaxed sets in this many frames survive its process.
+    Buffered { frames: u64 },
     /// From a follower: how many `Entries` frames of this link it has flushed or refused. It counts
     /// frames and not write groups, because a group may come in several frames.
     Confirmed { frames: u64 },
@@ -99,8 +106,7 @@ impl Entries {
         }
     }
 
-    fn encode(&self) -> Vec<Bytes> {
-        let mut out = Out::default();
+    fn encode(&self, mut out: Out) -> Vec<Bytes> {
         out.u8(ENTRIES[usize::from(!self.sets.is_empty())]);
         out.u64(self.group.0);
         out.u64(self.version);
@@ -192,11 +198,13 @@ impl Frame {
                     out.u64(end.0 as u64);
                 }
             }
-            Self::Entries(entries) => return entries.encode(),
-            Self::Confirmed { frames } => {
-                out.u8(5);
-                out.u64(*frames);
+            Self::Entries(entries) => return entries.encode(out),
+            Self::RelaxedEntries(entries) => {
+                out.u8(RELAXED_ENTRIES);
+                return entries.encode(out);
             }
+            Self::Buffered { frames } => frame_count(&mut out, BUFFERED, *frames),
+            Self::Confirmed { frames } => frame_count(&mut out, 5, *frames),
             Self::Refused { set, epoch } => head(&mut out, 6, *set, *epoch),
             Self::Committed { set, epoch, group } => {
                 head(&mut out, 7, *set, *epoch);
@@ -214,6 +222,10 @@ impl Frame {
             return Entries::decode(frame).map(Self::Entries);
         }
         let frame = match kind {
+            RELAXED_ENTRIES => return Entries::decode(&frame.slice(1..)).map(Self::RelaxedEntries),
+            BUFFERED => Self::Buffered {
+                frames: bytes.u64()?,
+            },
             5 => Self::Confirmed {
                 frames: bytes.u64()?,
             },
@@ -281,6 +293,11 @@ fn of_set(kind: u8, (set, epoch): (SetId, LeaderEpoch), bytes: &mut In<'_>) -> O
         },
         _ => return None,
     })
+}
+
+fn frame_count(out: &mut Out, kind: u8, frames: u64) {
+    out.u8(kind);
+    out.u64(frames);
 }
 
 fn head(out: &mut Out, kind: u8, set: SetId, epoch: LeaderEpoch) {
@@ -380,6 +397,11 @@ mod tests {
                 rows: vec![7; 2 * Entry::ROW_BYTES],
                 payloads: vec![Bytes::from_static(b"payload")],
             }),
+            Frame::RelaxedEntries(Entries {
+                payloads: vec![Bytes::new()],
+                ..Entries::default()
+            }),
+            Frame::Buffered { frames: 9 },
             Frame::Confirmed { frames: 8 },
             Frame::Refused { set, epoch },
             Frame::Committed {

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use super::frame::Frame;
 use super::leading::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
-use crate::base::{NodeId, Now, Span, Ticks};
+use crate::base::{NodeId, Now, Span, Ticks, is_planted};
 use crate::cluster::SetId;
+use crate::journal::CopyNumber;
 use crate::log::SetNumber;
 
 /// A follower whose link has been down for this long is removed from the ISR.
@@ -45,6 +46,18 @@ impl Replicator {
             }
             if led.commit(flushed) {
                 seat.partitions.commit_set(SetNumber(id.0), led.committed);
+            }
+            if led.set.is_relaxed {
+                let followers = led.awaited_followers();
+                let copies = followers.map(|node| buffered(&self.links, *node, *id));
+                let own = seat
+                    .journal
+                    .stored_copy()
+                    .min(seat.partitions.last_led_copy());
+                if led.commit_copies(copies.fold(own, CopyNumber::min)) {
+                    seat.partitions
+                        .commit_copies(SetNumber(id.0), led.committed_copy);
+                }
             }
             let enters = |node: &&NodeId| {
                 let is_in = led.set.is_in_sync(**node) || led.entering.contains(node);
@@ -181,10 +194,18 @@ fn is_live(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> bool {
     matches!(phase, Some(Phase::Live(_)))
 }
 
-/// True if the follower has flushed everything up to the high watermark.
+/// As `Sending::buffered`.
+fn buffered(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> CopyNumber {
+    let link = links.get(&node);
+    link.map_or(CopyNumber(0), |link| link.sending.buffered(set))
+}
+
+/// True if the follower has everything up to the high watermark.
 fn has_caught_up(led: &LeaderState, links: &BTreeMap<NodeId, Link>, node: NodeId) -> bool {
     let reached = led.reached.get(&node);
-    reached.is_some_and(|it| *it >= led.committed) && is_live(links, node, led.set.id)
+    let has_copies = buffered(links, node, led.set.id) >= led.committed_copy
+        || is_planted("an entrant lacks copies");
+    reached.is_some_and(|it| *it >= led.committed) && has_copies && is_live(links, node, led.set.id)
 }
 
 /// True if a follower has held up its set for too long. `unready`: since when it is being compared

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::rejoining::Rejoining;
+use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
 use super::throttle::Window;
 use crate::base::limits::FOLLOWER_TIMEOUT;
 use crate::base::{NodeId, Span, Ticks};
 use crate::cluster::{ReplicaSet, SetId};
-use crate::journal::{Sequence, StreamId};
+use crate::journal::{CopyNumber, Sequence, StreamId};
 use crate::log::{History, Offset};
 
 /// A set that this shard leads.
@@ -21,7 +22,9 @@ pub struct LeaderState {
     pub reached: BTreeMap<NodeId, Sequence>,
     /// On enough replicas.
     pub committed: Sequence,
-    /// What each follower was told of that.
+    /// In the write buffers of enough replicas, if the set is relaxed.
+    pub committed_copy: CopyNumber,
+    /// What each follower was told of `committed`.
     pub told: BTreeMap<NodeId, Sequence>,
     /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
     pub entering: BTreeSet<NodeId>,
@@ -50,6 +53,7 @@ impl LeaderState {
             isolated_since: None,
             reached: BTreeMap::new(),
             committed: Sequence(0),
+            committed_copy: CopyNumber(0),
             told: BTreeMap::new(),
             entering: BTreeSet::new(),
             rejoining: BTreeMap::new(),
@@ -111,6 +115,14 @@ impl LeaderState {
         }
     }
 
+    /// Returns the followers without which nothing is committed.
+    pub fn awaited_followers(&self) -> impl Iterator<Item = &NodeId> {
+        let awaited = self.rejoining.iter().filter(|(_, it)| it.is_awaited());
+        let others = self.set.in_sync.iter().chain(&self.entering);
+        let others = others.chain(awaited.map(|(node, _)| node));
+        others.filter(|node| Some(**node) != self.set.leader)
+    }
+
     /// Commits what is on the disks of all replicas in sync, this one's among them, if they are
     /// enough. True if there is more than before.
     pub fn commit(&mut self, flushed: Sequence) -> bool {
@@ -122,11 +134,7 @@ impl LeaderState {
             "committed beyond the leader's flush: {:?} > {flushed:?}",
             self.committed
         );
-        let own = self.set.leader;
-        let awaited = self.rejoining.iter().filter(|(_, it)| it.is_awaited());
-        let others = self.set.in_sync.iter().chain(&self.entering);
-        let others = others.chain(awaited.map(|(node, _)| node));
-        let others = others.filter(|node| Some(**node) != own);
+        let others = self.awaited_followers();
         let reached = others.map(|node| self.reached.get(node).copied().unwrap_or_default());
         let all = reached.min().unwrap_or(flushed).min(flushed);
         let moves = all > self.committed;
@@ -166,6 +174,9 @@ pub enum Phase {
 pub struct Sending {
     /// Write groups up to this one were looked through for it.
     pub sent: Sequence,
+    /// The last group of which rows were looked through while it was open, and their number.
+    pub sent_open: (Sequence, usize),
+    pub copies: SentCopies,
     /// Frames that it has confirmed.
     pub confirmed: u64,
     /// Those that it has not: of which group each is, its bytes, and when it was sent.
@@ -185,6 +196,8 @@ impl Sending {
     pub fn new(sealed: Sequence) -> Self {
         Self {
             sent: sealed,
+            sent_open: (sealed, 0),
+            copies: SentCopies::default(),
             confirmed: 0,
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
@@ -207,6 +220,12 @@ impl Sending {
         })
     }
 
+    /// Returns how many rows of this group were looked through while it was open.
+    pub fn rows_sent_of(&self, group: Sequence) -> usize {
+        let (open, rows) = self.sent_open;
+        if open == group { rows } else { 0 }
+    }
+
     pub fn on_sent(&mut self, group: Sequence, bytes: usize, now: Ticks) {
         let last = self.unacknowledged.back().map_or(group, |last| last.0);
         assert!(last <= group, "write groups go back: {last:?} -> {group:?}");
@@ -221,6 +240,7 @@ impl Sending {
     /// The follower has this number of frames on its disk. Returns the group of the last one.
     pub fn confirmed(&mut self, frames: u64, now: Ticks) -> Option<Sequence> {
         self.catch_up.on_acknowledged(frames, now);
+        self.copies.on_acknowledged(frames);
         let mut last = None;
         while self.confirmed < frames
             && let Some((group, bytes, _)) = self.unacknowledged.pop_front()

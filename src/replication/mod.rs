@@ -12,6 +12,7 @@
 //!
 //! Begin at `replicator`, then `comparing`, `sending`, `following` and `isr`. `frame` has the
 //! messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged records.
+//! `relaxed` commits the records of relaxed topics before they are flushed.
 
 /// True if a test has planted one of these mistakes: in this replicator, or by name for its thread.
 macro_rules! planted {
@@ -37,6 +38,7 @@ mod leading;
 mod link_delay;
 mod readings;
 mod rejoining;
+mod relaxed;
 mod repair;
 mod resting;
 mod sending;

@@ -9,8 +9,8 @@ use super::leading::{LeaderState, Phase, Sending};
 use super::resting::Resting;
 use super::throttle::Throttle;
 use crate::base::{NodeId, Now, ShardId, Ticks, is_planted};
-use crate::cluster::{Metadata, REPAIR_LEVEL, ReplicaSet, SetId};
-use crate::journal::{Journal, ReadToken, Sequence, StreamId};
+use crate::cluster::{Metadata, RELAXED_LEVEL, REPAIR_LEVEL, ReplicaSet, SetId};
+use crate::journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use crate::log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
 
 /// Reads of this room are numbered from here on, those of others from 1.
@@ -98,8 +98,10 @@ pub struct Link {
 
 impl Link {
     /// True if the link may have frames to handle, send or confirm. In most turns it has none.
-    fn has_work(&self, sealed: Sequence, flushed: Sequence) -> bool {
-        let may_send = self.sending.sent != sealed || self.sending.may_lack;
+    fn has_work(&self, storage: &ShardStorage<'_>, flushed: Sequence) -> bool {
+        let may_send = self.sending.sent != storage.journal.sealed()
+            || self.sending.copies.sent != storage.partitions.last_led_copy()
+            || self.sending.may_lack;
         self.is_up && (may_send || self.receiving.has_work(flushed))
     }
 }
@@ -124,9 +126,9 @@ pub struct Replicator {
     rounds: u64,
     /// Counts the frames, ticks and metadata changes that have been handled.
     pub(super) inputs: u64,
-    /// The flushed and the sealed write group, and `inputs`, when high watermarks were last
-    /// computed. They cannot advance before one of these does.
-    progress: (Sequence, Sequence, u64),
+    /// The flushed and the sealed write group, the stored copy and `inputs`, when high watermarks
+    /// were last computed. They cannot advance before one of these does.
+    progress: (Sequence, Sequence, CopyNumber, u64),
     pub(super) out: Vec<(NodeId, Frame)>,
     pub(super) proposals: Vec<IsrChange>,
     /// How often this shard has begun to lead a set.
@@ -233,6 +235,10 @@ impl Replicator {
         self.throttle.on_metadata(metadata, self.own);
         self.note_resting(metadata);
         self.drop_deleted_sets(metadata, seat);
+        let may_relax = metadata.level() >= RELAXED_LEVEL;
+        let relaxed = metadata.sets().filter(|set| set.is_relaxed && may_relax);
+        seat.partitions
+            .set_relaxed_sets(relaxed.map(|set| SetNumber(set.id.0)).collect());
         let mut refused = Vec::new();
         for set in metadata.sets() {
             if set.shard == self.shard && set.nodes.contains(&self.own) {
@@ -447,13 +453,8 @@ impl Replicator {
                 is_last,
                 version,
             } => {
-                self.held(
-                    from,
-                    (*set, *epoch, *round),
-                    (histories, *is_last),
-                    *version,
-                    seat,
-                );
+                let request = (*set, *epoch, *round);
+                self.held(from, request, (histories, *is_last), *version, seat);
                 Ok(())
             }
             Frame::Align {
@@ -463,7 +464,9 @@ impl Replicator {
                 group,
                 ends,
             } => self.align(from, (*set, *epoch, *version), *group, ends, seat),
-            Frame::Entries(entries) => self.on_entries(from, entries, seat, now),
+            Frame::Entries(entries) => self.on_entries(from, entries, false, seat, now),
+            Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, seat, now),
+            Frame::Buffered { frames } => self.on_buffered(from, *frames),
             Frame::Confirmed { frames } => self.on_confirmed(from, *frames, now),
             Frame::Refused { set, epoch } => {
                 self.on_refused(from, *set, *epoch);
@@ -530,7 +533,7 @@ impl Replicator {
     /// commits what enough replicas have. Returns links to be closed, as what came is malformed.
     pub fn end_turn(&mut self, seat: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
-        let (sealed, flushed) = (seat.journal.sealed(), seat.journal.flushed());
+        let flushed = seat.journal.flushed();
         let stored = if planted!(self, StagedConfirmed) {
             Sequence(u64::MAX)
         } else {
@@ -539,7 +542,7 @@ impl Replicator {
         let busy = self
             .links
             .iter()
-            .filter(|(_, it)| it.has_work(sealed, stored));
+            .filter(|(_, it)| it.has_work(seat, stored));
         let nodes: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
         for node in nodes {
             if !self.read_inbox(node, seat, now) {
@@ -547,12 +550,22 @@ impl Replicator {
             }
             self.push(node, seat, now);
             self.fill_all(node, seat, now);
-            let link = self.links.get_mut(&node);
-            if let Some(frames) = link.and_then(|it| it.receiving.confirm(stored)) {
-                self.out.push((node, Frame::Confirmed { frames }));
+            if let Some(Link { receiving, .. }) = self.links.get_mut(&node) {
+                let confirmed = receiving
+                    .confirm(stored)
+                    .map(|frames| Frame::Confirmed { frames });
+                let frames = confirmed
+                    .into_iter()
+                    .chain(receiving.buffered(seat.journal));
+                self.out.extend(frames.map(|frame| (node, frame)));
             }
         }
-        let progress = (flushed, seat.journal.sealed(), self.inputs);
+        let progress = (
+            flushed,
+            seat.journal.sealed(),
+            seat.journal.stored_copy(),
+            self.inputs,
+        );
         if std::mem::replace(&mut self.progress, progress) != progress {
             self.commit(seat);
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
 use super::leading::{Need, Phase, Sending};
-use super::replicator::{Replicator, Role, ShardStorage};
+use super::replicator::{Link, Replicator, Role, ShardStorage};
 use crate::base::scale::scaled_in_tests;
 use crate::base::{ByteCount, NodeId, Now};
 use crate::cluster::SetId;
@@ -19,18 +19,16 @@ pub(super) fn unacknowledged_bytes_max() -> usize {
 }
 
 impl Replicator {
-    /// Sends what was sealed since the last time.
+    /// Sends what was sealed since the last time, and the open group if it has new relaxed entries.
     pub(super) fn push(&mut self, node: NodeId, seat: &mut ShardStorage<'_>, now: Now) {
-        let sends_cut = planted!(self, CutSent);
-        let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) else {
+        let Some(sending) = self.sending_to(node) else {
             return;
         };
-        let sending = &mut link.sending;
-        let sealed = seat.journal.sealed();
+        let (sealed, copy) = (seat.journal.sealed(), seat.partitions.last_led_copy());
         let is_live = |phase: &Phase| !matches!(phase, Phase::Asked(..));
-        if sending.sent == sealed || !sending.sets.values().any(is_live) {
+        if !sending.sets.values().any(is_live) {
             sending.sent = sealed;
-            return;
+            return sending.copies.on_sent(copy);
         }
         let Some(groups) = seat.journal.sealed_after(sending.sent) else {
             // What it lacks is not in memory any more: it is compared and filled.
@@ -39,44 +37,83 @@ impl Replicator {
             return sets.into_iter().for_each(|set| self.begin(set, node));
         };
         for group in groups {
-            if sending.unacknowledged_bytes > unacknowledged_bytes_max() {
+            let Some(sending) = self.sending_to(node).filter(|it| has_capacity(it)) else {
                 return;
-            }
-            let mut entries = Entries {
-                group: group.sequence(),
-                version: self.version,
-                ..Entries::default()
             };
-            // The set and its epoch, if the follower is sent the partition's new entries.
-            let set_of = |stream: StreamId| {
-                let set = SetId(seat.partitions.set_of(stream)?.0);
-                let is_sent = match sending.sets.get(&set)? {
-                    Phase::Live(_) => true,
-                    Phase::Filling(behind) => !behind.contains_key(&stream),
-                    Phase::Asked(..) => false,
-                };
-                is_sent.then_some((set, self.roles.get(&set)?.epoch()))
+            sending.sent = group.sequence();
+            let rest = group.skip(sending.rows_sent_of(group.sequence()));
+            self.push_rows(node, rest, seat, now);
+        }
+        if let Some(sending) = self.sending_to(node)
+            && sending.copies.sent != copy
+            && has_capacity(sending)
+        {
+            let open = seat.journal.staged();
+            let skipped = sending.rows_sent_of(open);
+            let rows = seat.journal.open_rows(skipped);
+            if rows.count > 0 {
+                sending.sent_open = (open, skipped + rows.count);
+                self.push_rows(node, rows.group(), seat, now);
+            }
+            if let Some(sending) = self.sending_to(node) {
+                sending.copies.on_sent(copy);
+            }
+            self.inputs += 1;
+        }
+    }
+
+    fn sending_to(&mut self, node: NodeId) -> Option<&mut Sending> {
+        let link = self.links.get_mut(&node).filter(|link| link.is_up);
+        link.map(|link| &mut link.sending)
+    }
+
+    /// Sends those of these rows that are for this follower, in one frame.
+    fn push_rows(&mut self, node: NodeId, group: TailGroup<'_>, seat: &ShardStorage<'_>, now: Now) {
+        let sends_cut = planted!(self, CutSent);
+        let Some(Link { sending, .. }) = self.links.get_mut(&node) else {
+            return;
+        };
+        let mut entries = Entries {
+            group: group.sequence(),
+            version: self.version,
+            ..Entries::default()
+        };
+        // The set and its epoch, if the follower is sent the partition's new entries.
+        let set_of = |stream: StreamId| {
+            let set = SetId(seat.partitions.set_of(stream)?.0);
+            let is_sent = match sending.sets.get(&set)? {
+                Phase::Live(_) => true,
+                Phase::Filling(behind) => !behind.contains_key(&stream),
+                Phase::Asked(..) => false,
             };
-            // On a slow disk a group waits while this node follows, truncates, and leads again.
-            let may_be_cut = seat.journal.may_be_cut(entries.group) && !sends_cut;
-            let is_cut = |head| may_be_cut && seat.partitions.has_cut(&head);
-            add_entries(&mut entries, group, |head| {
-                set_of(head.stream).filter(|_| !is_cut(head))
-            });
-            for (stream, start) in group.trims() {
-                if let Some((set, epoch)) = set_of(stream) {
-                    entries.name_set(set, epoch, 1);
-                    entries.starts.push((stream, start.into()));
-                }
-            }
-            if !self.has_new_frames {
-                entries.sets.clear();
-            }
-            sending.sent = entries.group;
-            if !entries.rows.is_empty() || !entries.starts.is_empty() {
-                send(&mut self.out, node, sending, entries, now);
+            is_sent.then_some((set, self.roles.get(&set)?.epoch()))
+        };
+        // On a slow disk a group waits while this node follows, truncates, and leads again.
+        let may_be_cut = seat.journal.may_be_cut(entries.group) && !sends_cut;
+        let is_cut = |head| may_be_cut && seat.partitions.has_cut(&head);
+        add_entries(&mut entries, group, |head| {
+            set_of(head.stream).filter(|_| !is_cut(head))
+        });
+        for (stream, start) in group.trims() {
+            if let Some((set, epoch)) = set_of(stream) {
+                entries.name_set(set, epoch, 1);
+                entries.starts.push((stream, start.into()));
             }
         }
+        if !self.has_new_frames {
+            entries.sets.clear();
+        }
+        if entries.rows.is_empty() && entries.starts.is_empty() {
+            return;
+        }
+        count_frame(sending, &entries, now);
+        if entries.has_relaxed_set(seat) {
+            sending.copies.last_frame = sending.frames_sent();
+            if !seat.partitions.awaits_flush_of(entries.group) {
+                return self.out.push((node, Frame::RelaxedEntries(entries)));
+            }
+        }
+        self.out.push((node, Frame::Entries(entries)));
     }
 
     /// Reads what a follower lacks, the most urgent set first, until a read has to wait for the
@@ -93,7 +130,7 @@ impl Replicator {
                 return;
             };
             let sending = &mut link.sending;
-            if sending.unacknowledged_bytes > unacknowledged_bytes_max() {
+            if !has_capacity(sending) {
                 return;
             }
             let need = |set| match self.roles.get(&set) {
@@ -174,7 +211,7 @@ impl Replicator {
         if !slices.is_empty() {
             let mut entries = Entries {
                 // What was read may be newer than what was sent.
-                group: seat.journal.sealed(),
+                group: seat.journal.newest_staged(),
                 version: self.version,
                 sets: Vec::new(),
                 starts: vec![(stream, start.into())],
@@ -279,7 +316,16 @@ fn send(
     entries: Entries,
     now: Now,
 ) {
-    let bytes = entries.payloads.iter().map(Bytes::len).sum::<usize>();
-    sending.on_sent(sending.sent, bytes + entries.rows.len(), now.ticks);
+    count_frame(sending, &entries, now);
     out.push((node, Frame::Entries(entries)));
+}
+
+fn count_frame(sending: &mut Sending, entries: &Entries, now: Now) {
+    let bytes = entries.payloads.iter().map(Bytes::len).sum::<usize>();
+    let group = sending.sent.max(sending.sent_open.0);
+    sending.on_sent(group, bytes + entries.rows.len(), now.ticks);
+}
+
+fn has_capacity(sending: &Sending) -> bool {
+    sending.unacknowledged_bytes <= unacknowledged_bytes_max()
 }

@@ -59,8 +59,10 @@ impl Shard {
             partitions.track_damage();
         }
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
-        if config.cluster.is_none() {
-            journal.enable_write_buffer();
+        journal.enable_write_buffer();
+        if config.cluster.is_some() {
+            // Replication takes a replica that does not flush for one that has stopped.
+            journal.flush_every_group();
         }
         partitions.note_damage(&journal);
         // Without them, the high watermarks are unknown until the replicas have been compared.

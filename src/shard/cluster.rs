@@ -165,6 +165,9 @@ impl Shard {
         let Placement::Replicated { replicas, kind } = placement.clone() else {
             return None;
         };
+        if self.metadata.known()?.creates_relaxed(command) {
+            return Some(Command::PrepareRelaxedSets { replicas, kind });
+        }
         Some(Command::PrepareSets { replicas, kind })
     }
 

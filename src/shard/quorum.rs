@@ -226,6 +226,7 @@ impl Shard {
         let is_new = std::mem::replace(&mut nodes.prepared, known.version()) != known.version();
         if is_new {
             commands.extend(known.minimum_changes(minimum));
+            commands.extend(known.durability_changes());
             // This also elects where a set without a leader waits for nothing any more.
             commands.push(Command::PreferLeaders { of: None });
         } else {

@@ -3,19 +3,20 @@
 //!
 //! | at | size | field |
 //! |---:|---:|---|
-//! | 0 | 4 | CRC-32C of the journal's incarnation and of bytes 4..96 |
+//! | 0 | 4 | CRC-32C of the journal's incarnation and of bytes 4..104 |
 //! | 4 | 4 | session, as in a write group |
 //! | 8 | 8 | number: counts the copies of a session, from 1 |
 //! | 16 | 8 | the write group that has the entry |
 //! | 24 | 8 | the last earlier write group with a row of this stream that was not copied |
-//! | 32 | 64 | the entry's row, which has the checksums of its payload |
-//! | 96 | | the payload |
+//! | 32 | 8 | the write group of the previous copy |
+//! | 40 | 64 | the entry's row, which has the checksums of its payload |
+//! | 104 | | the payload |
 
 use super::group::{ROW_BYTES, Row, get_u32, get_u64, put};
 use crate::base::crc::{crc32c, crc32c_append};
 use crate::journal::entry::Sequence;
 
-pub const COPY_HEADER_BYTES: usize = 32 + ROW_BYTES;
+pub const COPY_HEADER_BYTES: usize = 40 + ROW_BYTES;
 
 /// What precedes a payload in the write buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub struct CopyHeader {
     pub group: Sequence,
     /// The entry continues its stream only in a journal that has this write group.
     pub requires: Sequence,
+    pub previous_group: Sequence,
     pub row: Row,
 }
 
@@ -35,7 +37,8 @@ impl CopyHeader {
         put(&mut bytes, 8, self.number.to_le_bytes());
         put(&mut bytes, 16, self.group.0.to_le_bytes());
         put(&mut bytes, 24, self.requires.0.to_le_bytes());
-        self.row.write(&mut bytes[32..]);
+        put(&mut bytes, 32, self.previous_group.0.to_le_bytes());
+        self.row.write(&mut bytes[40..]);
         let sum = checksum(incarnation, &bytes);
         put(&mut bytes, 0, sum.to_le_bytes());
         bytes
@@ -47,13 +50,14 @@ impl CopyHeader {
         if get_u32(header, 0) != checksum(incarnation, header) {
             return None;
         }
-        let row = Row::read(&header[32..])?;
+        let row = Row::read(&header[40..])?;
         let payload = rest.get(..row.length as usize)?;
         let header = Self {
             session: get_u32(header, 4),
             number: get_u64(header, 8),
             group: Sequence(get_u64(header, 16)),
             requires: Sequence(get_u64(header, 24)),
+            previous_group: Sequence(get_u64(header, 32)),
             row,
         };
         row.fits(payload).then_some((header, payload))

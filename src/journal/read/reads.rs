@@ -120,11 +120,11 @@ impl Reads {
         }
         let token = asked.token();
         let mut horizon = shelf.horizon;
-        if token == ROWS_ONLY {
+        if token == ROWS_ONLY
+            || !shelf.open.is_empty() && !matches!(token, CLEANING | VERIFY | SCRUB)
+        {
             // The rows of the open group are in the index already.
             horizon.at = u32::MAX;
-        } else if !shelf.open.is_empty() && !matches!(token, CLEANING | VERIFY | SCRUB) {
-            horizon.at += shelf.open.len() as u32;
         }
         loop {
             let view = View {

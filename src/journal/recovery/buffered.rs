@@ -38,10 +38,15 @@ pub(super) fn read_write_buffer(
     // Every start removes the file, so all copies are of one session.
     let session = copies.first().map_or(0, |(header, _)| header.session);
     let last = last_group_of(session, log);
-    copies.retain(|(header, _)| {
-        (header.requires <= last || is_planted("a copy outlives a lost truncation"))
-            && (last < header.group || is_planted("written copies are appended"))
-    });
+    copies.retain(|(it, _)| last < it.group || is_planted("written copies are appended"));
+    // A power cut may have taken any copies. None after such a gap counts, so that a replica which
+    // has lost an entry has no later one of another stream: elections compare the lengths of logs.
+    let runs = copies.chunk_by(|(one, _), (next, _)| one.number + 1 == next.number);
+    let run = runs.take(1).find(|run| run[0].0.previous_group <= last);
+    if !is_planted("copies after a gap are appended") {
+        copies.truncate(run.map_or(0, <[_]>::len));
+    }
+    copies.retain(|(it, _)| it.requires <= last || is_planted("a copy outlives a lost truncation"));
     let entries = copies
         .iter()
         .map(|(it, payload)| (it.row, payload.to_vec()));

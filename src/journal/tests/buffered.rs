@@ -208,6 +208,7 @@ impl History {
             let survives_kill = it.group <= written || it.copy.is_some_and(|copy| copy <= stored);
             it.group <= flushed || survives_kill && !has_lost_power
         };
+        let (mut last_kept, mut first_lost) = (CopyNumber(0), CopyNumber(u64::MAX));
         for (stream, versions) in &mut self.streams {
             let directory = &mut self.disk.directory(BlockPool::default(), None);
             let slices = self.journal.read_at_boot(directory, *stream, Index(0));
@@ -221,6 +222,14 @@ impl History {
                 .iter()
                 .any(|it| it.payloads == payloads);
             assert!(is_allowed, "{stream:?} has lost or changed entries");
+            let is_found = |it: &Version| it.payloads == payloads;
+            let mut found = versions.iter().enumerate().filter(|(_, it)| is_found(it));
+            let (first, version) = found.next().expect("it is allowed");
+            let last = found.next_back().map_or(first, |(number, _)| number);
+            last_kept = last_kept.max(version.copy.unwrap_or_default());
+            let lost = versions.get(last + 1).and_then(|it| it.copy);
+            first_lost = first_lost.min(lost.unwrap_or(first_lost));
+            assert!(last_kept < first_lost, "an entry was kept after a lost one");
             self.recovered += u64::from(versions[promised].group > written);
             *versions = vec![Version {
                 payloads,
@@ -246,6 +255,7 @@ fn the_histories_notice_planted_bugs() {
         "a copy needs no predecessor",
         "a copy outlives a lost truncation",
         "written copies are appended",
+        "copies after a gap are appended",
     ] {
         let _planted = plant(bug);
         let is_noticed = |seed| catch_unwind(|| History::run(seed)).is_err();

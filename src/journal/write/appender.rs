@@ -47,6 +47,8 @@ pub struct Appender {
     pool: BlockPool,
     /// Of the groups that are sealed from now on.
     pub version: u16,
+    /// Relaxed groups are flushed with their write, like all others.
+    pub flushes_every_group: bool,
     /// Where the open group begins, and its number.
     tail: Tail,
     chunk: Option<Chunk>,
@@ -74,6 +76,7 @@ impl Appender {
             shape,
             pool,
             version,
+            flushes_every_group: false,
             tail,
             chunk: None,
             filled: 0,
@@ -144,6 +147,17 @@ impl Appender {
     pub fn open_payloads(&mut self) -> &[u8] {
         let chunk = self.chunk.as_mut();
         chunk.map_or(&[], |chunk| &chunk.block.spare()[..self.filled])
+    }
+
+    /// Returns a copy of the open group's rows after the first `skipped`, followed by their
+    /// payloads, and the number of these rows.
+    pub fn copy_open_rows(&mut self, skipped: usize) -> (Vec<u8>, usize) {
+        let mut copy = self.table[skipped * ROW_BYTES..].to_vec();
+        let rows = copy.chunks(ROW_BYTES).filter_map(Row::read);
+        let length: usize = rows.map(|row| row.length as usize).sum();
+        let payloads = self.open_payloads();
+        copy.extend_from_slice(&payloads[payloads.len() - length..]);
+        (copy, self.rows as usize - skipped)
     }
 
     /// As in `Entry`, of the most urgent row of the open group.
@@ -266,7 +280,10 @@ impl Appender {
             segment: self.tail.segment,
             at: self.tail.at,
             bytes,
-            flush_within: self.flush_within.take(),
+            flush_within: self
+                .flush_within
+                .take()
+                .filter(|_| !self.flushes_every_group),
             flush_by: Ticks(0),
             progress: Progress::Queued,
         });

@@ -136,6 +136,7 @@ impl WriteBuffer {
             number: self.copied.0,
             group: groups.open,
             requires: groups.requires,
+            previous_group: self.last_groups[0].max(self.last_groups[1]),
             row: *row,
         };
         for piece in [&header.encode(self.incarnation), payload[0], payload[1]] {

@@ -97,6 +97,14 @@ impl Writer {
         Some(since + flush_within.min(RELAXED_LINGER))
     }
 
+    /// Has the open group written as soon as the device is free.
+    pub fn end_linger(&mut self) {
+        let newest = self.newest_staged();
+        if let Some(relaxed) = &mut self.relaxed {
+            relaxed.awaited = newest;
+        }
+    }
+
     /// Returns true if nobody waits for the newest groups, so that their latency does not matter.
     pub(super) fn is_only_buffering(&self) -> bool {
         let relaxed = self.relaxed.as_ref();

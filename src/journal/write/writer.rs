@@ -74,7 +74,7 @@ pub struct Writer {
     /// Written groups that are still in memory.
     pub cache: Cache,
     pub files: Files,
-    pub(super) appender: Appender,
+    pub(in crate::journal) appender: Appender,
     /// None: relaxed entries are acknowledged when their group is written.
     pub relaxed: Option<Relaxed>,
     pub pacer: Pacer,

@@ -112,6 +112,12 @@ impl SimDisk {
         self.files.values().map(SimFile::image)
     }
 
+    /// Returns the content of the write buffer, which survives a kill.
+    #[cfg(test)]
+    pub(crate) fn write_buffer(&self) -> &[u8] {
+        self.write_buffer.as_ref().map_or(&[], |file| &file.cached)
+    }
+
     /// The data of the durable writes that have completed since the last call. The first call
     /// starts the recording.
     pub fn take_durable_writes(&mut self) -> Vec<Bytes> {

@@ -19,6 +19,10 @@ const TOPIC: &str = "t";
 /// Five nodes and a topic with a partition on each list of nodes. Node 0 answers questions about
 /// the metadata.
 fn with_topic(seed: u64, shards: u16, lists: &[&[u16]], minimum: &str) -> Cluster {
+    with_configs(seed, shards, lists, &[(MINIMUM, minimum)])
+}
+
+pub fn with_configs(seed: u64, shards: u16, lists: &[&[u16]], configs: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::down_of(seed, &[shards; 5]);
     (0..5).for_each(|node| cluster.boot(node));
     cluster.until_whole();
@@ -28,7 +32,7 @@ fn with_topic(seed: u64, shards: u16, lists: &[&[u16]], minimum: &str) -> Cluste
             .with_partition_index(index)
             .with_broker_ids(brokers.collect())
     };
-    let mut request = creation(TOPIC, -1, &[(MINIMUM, minimum)]);
+    let mut request = creation(TOPIC, -1, configs);
     request.topics[0].assignments = (0..).zip(lists).map(assignment).collect();
     request.topics[0].replication_factor = -1;
     cluster.create(&request).expect("it is created");
@@ -36,18 +40,18 @@ fn with_topic(seed: u64, shards: u16, lists: &[&[u16]], minimum: &str) -> Cluste
     cluster
 }
 
-fn set_of(cluster: &mut Cluster, partition: u32) -> Option<ReplicaSet> {
+pub fn set_of(cluster: &mut Cluster, partition: u32) -> Option<ReplicaSet> {
     let known = cluster.metadata(0)?;
     let set = known.set(known.partition(TOPIC, partition)?.set?)?;
     Some(ReplicaSet::clone(set))
 }
 
-fn leader(cluster: &mut Cluster, partition: u32) -> Option<usize> {
+pub fn leader(cluster: &mut Cluster, partition: u32) -> Option<usize> {
     cluster.leader(0, TOPIC, partition)
 }
 
 #[track_caller]
-fn write(cluster: &mut Cluster, partition: u32, value: &str) {
+pub fn write(cluster: &mut Cluster, partition: u32, value: &str) {
     let request = produce_of(TOPIC, partition as i32, -1, batch_of(value.as_bytes()));
     cluster.until("a record is acknowledged", |cluster| {
         let response = leader(cluster, partition)
@@ -58,7 +62,7 @@ fn write(cluster: &mut Cluster, partition: u32, value: &str) {
 
 /// Checks the disks of all replicas, and what a consumer reads.
 #[track_caller]
-fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
+pub fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
     let expected: Vec<Vec<u8>> = values.iter().map(|it| it.as_bytes().to_vec()).collect();
     let stream = cluster.place(TOPIC, partition).stream;
     for node in set_of(cluster, partition).expect("it exists").nodes {
@@ -90,7 +94,7 @@ fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>
     }
 }
 
-fn kill_and_wait(cluster: &mut Cluster, node: usize) {
+pub fn kill_and_wait(cluster: &mut Cluster, node: usize) {
     cluster.kill(node);
     cluster.until_given_up(node as u16);
     cluster.pass(Span::millis(300));

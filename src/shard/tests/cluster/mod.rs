@@ -30,6 +30,7 @@ mod placing;
 mod planted;
 mod raising;
 mod random;
+mod relaxed;
 mod repair;
 mod replicas;
 mod replication;

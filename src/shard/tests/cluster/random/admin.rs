@@ -28,6 +28,8 @@ const PARTITIONS_MAX: usize = 12;
 /// A request is given up after this many failures.
 const ATTEMPTS_MAX: u32 = 20;
 
+const FLUSH_MESSAGES: &str = "flush.messages";
+
 pub fn is_permanent(topic: &str) -> bool {
     topic != TEMPORARY_TOPIC
 }
@@ -54,7 +56,7 @@ pub struct Admin {
 /// A request for a topic with a random size, replication factor, minimum and cleanup policy.
 pub fn draw_topic(sim: &mut Sim, topic: &str) -> CreateTopicsRequest {
     let factor = sim.scenario.factor(&mut sim.random);
-    let minimum = (1 + sim.random.below(factor as u64)).to_string();
+    let minimum = draw_minimum(sim, factor as usize);
     let mut configs = Vec::new();
     if sim.random.one_in(2) {
         configs.push((MINIMUM, minimum.as_str()));
@@ -75,9 +77,23 @@ pub fn draw_topic(sim: &mut Sim, topic: &str) -> CreateTopicsRequest {
         Some(Focus::LateMetadata) => (1, factor),
         _ => (1 + sim.random.below(3) as i32, factor),
     };
+    configs.extend(sim.draw_flush_messages().map(|it| (FLUSH_MESSAGES, it)));
     let mut request = creation(topic, partitions, &configs);
     request.topics[0].replication_factor = factor;
     request.with_timeout_ms(2_000)
+}
+
+fn draw_minimum(sim: &mut Sim, most: usize) -> String {
+    let minimum = 1 + sim.random.below(most as u64);
+    minimum.max(sim.scenario.copies_min()).to_string()
+}
+
+/// Sometimes returns a change of a topic's durability, in a run with relaxed topics.
+fn draw_durability(sim: &mut Sim) -> Option<(&'static str, Operation)> {
+    let value = sim.draw_flush_messages().filter(|_| sim.random.one_in(8))?;
+    let topic = &sim.ledger.partitions[&pick(&mut sim.random, &sim.ledger.live())].topic;
+    let edit = edit_of(TOPIC, topic, &[(FLUSH_MESSAGES, SET, Some(value))]);
+    Some(("admin: durability changed", Operation::Config(edit)))
 }
 
 impl Admin {
@@ -103,7 +119,8 @@ impl Admin {
     pub fn step(&mut self, sim: &mut Sim, may_begin: bool) {
         let steps = if sim.scenario.focus.is_some() { 10 } else { 40 };
         if self.operation.is_none() && may_begin && sim.random.one_in(steps) {
-            (self.operation, self.attempts) = (self.draw(sim), 0);
+            let operation = draw_durability(sim).or_else(|| self.draw(sim));
+            (self.operation, self.attempts) = (operation, 0);
         }
         let Some((event, operation)) = self.operation.take() else {
             return;
@@ -131,7 +148,7 @@ impl Admin {
         let live = sim.ledger.live();
         let id = pick(&mut sim.random, &live);
         let topic = sim.ledger.partitions[&id].topic.clone();
-        let minimum = (1 + sim.random.below(sim.cluster.nodes.min(4) as u64)).to_string();
+        let minimum = draw_minimum(sim, sim.cluster.nodes.min(4));
         let edit = |kind, name: &str, edit| Operation::Config(edit_of(kind, name, &[edit]));
         let set_minimum = match sim.random.below(4) {
             0 => (MINIMUM, DELETE, None),

@@ -175,7 +175,7 @@ fn inject(sim: &mut Sim, kind: u64, node: usize, other: usize) {
             "fault: kill"
         }
         2 if is_up => {
-            cluster.cut_power(node);
+            sim.cut_power(node);
             "fault: power cut"
         }
         3 if is_up => {

@@ -1,4 +1,5 @@
-//! The check at each acknowledgement: the record is on stable storage of every in-sync replica.
+//! The check at each acknowledgement: the record is on stable storage of every in-sync replica. That
+//! of a relaxed topic may be in the write buffer instead.
 //!
 //! It looks at the simulated disks, and believes nothing that a broker says about them.
 
@@ -23,11 +24,27 @@ fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
 }
 
 impl Sim {
-    fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
+    fn is_stored(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
+        let topic = self.ledger.records[record].partition.topic;
+        let relaxed = self
+            .scenario
+            .relaxed
+            .filter(|_| self.were_relaxed.contains(&topic));
         let disk = self.cluster.net.world(node).disk(shard);
         let found = self.flushed.entry((node, shard)).or_default();
         for write in disk.take_durable_writes() {
             collect(&write, found);
+        }
+        if let Some(relaxed) = relaxed.filter(|_| !found.contains(&record)) {
+            self.tally
+                .hit("check: acknowledged record is only buffered");
+            let mut kept = BTreeSet::new();
+            collect(disk.write_buffer(), &mut kept);
+            if !kept.contains(&record) {
+                disk.images().for_each(|image| collect(&image, &mut kept));
+            }
+            // The power may have failed since the replica has confirmed the record.
+            return kept.contains(&record) || relaxed.loses_power == Some(node);
         }
         if !found.contains(&record) {
             // It may have become durable by a separate flush.
@@ -53,7 +70,7 @@ impl Sim {
         let founder = self.metadata.founder().filter(|_| set.is_none());
         for node in in_sync.copied().chain(founder).map(|it| usize::from(it.0)) {
             self.tally.hit("check: acknowledged record is flushed");
-            if !self.suspects.contains(&node) && !self.is_flushed(node, place.shard, record) {
+            if !self.suspects.contains(&node) && !self.is_stored(node, place.shard, record) {
                 let name = self.ledger.name(id);
                 let detail = format!("record {record} of {name} on node {node}, {set:?}");
                 self.violate(NOT_FLUSHED, detail);

@@ -28,6 +28,7 @@ mod groups;
 mod ledger;
 mod outage;
 mod producer;
+mod relaxed;
 mod run;
 mod scenario;
 mod sender;
@@ -60,6 +61,7 @@ const SEEDS_FOR_ALL_EVENTS: u64 = 500;
 const EVENTS: &[&str] = &[
     "admin: cluster minimum changed",
     "admin: cluster retention changed",
+    "admin: durability changed",
     "admin: partitions added",
     "admin: preferred leaders elected",
     "admin: records deleted",
@@ -70,6 +72,7 @@ const EVENTS: &[&str] = &[
     "admin: topic minimum changed",
     "admin: unclean election",
     "check: acknowledged record is flushed",
+    "check: acknowledged record is only buffered",
     "check: keys of a compacted replica",
     "check: last commit damaged",
     "check: links reset",
@@ -109,6 +112,7 @@ const EVENTS: &[&str] = &[
     "fault: planned stop",
     "fault: power cut",
     "fault: power cut of all nodes",
+    "fault: power cut with relaxed topics",
     "fault: restarts without a controller",
     "group: classic member synced",
     "group: share record accepted",
@@ -171,6 +175,11 @@ fn random_clusters_keep_their_promises() {
 fn the_checks_notice_planted_bugs_within_a_few_seeds() {
     for (bug, check, mut seeds) in [
         ("StagedConfirmed", flushed::NOT_FLUSHED, 0..12),
+        (
+            "sent copies count",
+            flushed::NOT_FLUSHED,
+            1_700_000..1_700_020,
+        ),
         (
             "open transactions are read",
             consumer::UNCOMMITTED_READ,

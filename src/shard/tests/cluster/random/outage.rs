@@ -38,7 +38,7 @@ impl Run {
         let mut proposed = Vec::new();
         if self.sim.random.one_in(2) {
             self.sim.event("fault: power cut of all nodes", "");
-            nodes.iter().for_each(|it| self.sim.cluster.cut_power(*it));
+            nodes.iter().for_each(|it| self.sim.cut_power(*it));
         } else {
             nodes.truncate(pick(&mut self.sim.random, &[2, 3, 3, 4, 7]));
             self.sim

@@ -14,6 +14,7 @@ use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::ledger::PartitionId;
 use super::producer::Producer;
+use super::relaxed::Relaxed;
 use super::scenario::{DiskLoss, Scenario};
 use super::sim::{Sim, is_logged};
 use super::tombstones::Tombstones;
@@ -108,6 +109,7 @@ impl Run {
         if let Some(focus) = Focus::of(seed) {
             scenario.narrow(focus, &mut random);
         }
+        scenario.relaxed = Relaxed::of(seed, &scenario);
         scale_down(Some(scenario.has_small_limits));
         let nodes = scenario.nodes();
         let transactors = scenario.focus.map_or(2, Focus::transactors);
@@ -120,6 +122,7 @@ impl Run {
             metadata: Default::default(),
             suspects: BTreeSet::new(),
             had_minimum_of_one: BTreeSet::new(),
+            were_relaxed: BTreeSet::new(),
             active_until: Default::default(),
             tally: Tally::default(),
             events: Vec::new(),

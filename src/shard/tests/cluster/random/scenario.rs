@@ -2,6 +2,7 @@
 
 use super::super::Cluster;
 use super::focus::Focus;
+use super::relaxed::Relaxed;
 use crate::base::random::Random;
 use crate::base::{ByteCount, Span};
 use crate::runtime::sim::LinkSpeed;
@@ -59,6 +60,7 @@ pub struct Scenario {
     /// Clients pause this many times as long between writes, so that partitions are idle too.
     pub slowdown: u64,
     pub focus: Option<Focus>,
+    pub relaxed: Option<Relaxed>,
 }
 
 /// One of the values, each as likely as the others.
@@ -106,6 +108,7 @@ impl Scenario {
             has_tombstones: nodes > 1 && random.one_in(3),
             slowdown: pick(random, &[1, 2, 4, 8]),
             focus: None,
+            relaxed: None,
         }
     }
 
@@ -147,7 +150,7 @@ impl Scenario {
     /// A replication factor for a new topic. It is at least 2 where disks lose data.
     pub fn factor(&self, random: &mut Random) -> i16 {
         let least = if self.disk_loss == DiskLoss::None {
-            1
+            self.copies_min() as i16
         } else {
             2
         };

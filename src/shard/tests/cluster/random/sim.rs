@@ -38,6 +38,8 @@ pub struct Sim {
     pub suspects: BTreeSet<usize>,
     /// The topics whose minimum of in-sync replicas has been one at some time.
     pub had_minimum_of_one: BTreeSet<Uuid>,
+    /// The topics that have been relaxed at some time.
+    pub were_relaxed: BTreeSet<Uuid>,
     /// Until then clients write at the rate of the scenario.
     pub active_until: Ticks,
     pub tally: Tally,
@@ -139,6 +141,9 @@ impl Sim {
                 .filter_map(|it| self.metadata.set(it.set?));
             if sets.any(|set| set.minimum() == 1) {
                 self.had_minimum_of_one.insert(topic.id);
+            }
+            if topic.config.flush_within(0).is_some() {
+                self.were_relaxed.insert(topic.id);
             }
         }
         let topics = self.metadata.topics();

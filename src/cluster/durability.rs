@@ -1,0 +1,88 @@
+//! Relaxed topics have replica sets of their own, because a restart can take committed records from
+//! their replicas. Elections in these sets differ (`election`), and flushed topics must not share
+//! that.
+//!
+//! A new topic is placed on the right sets at once. The controller moves a topic whose configs have
+//! changed, or that is older than `RELAXED_LEVEL`. Until then its records are flushed: an early
+//! acknowledgement needs both the topic's configs and a relaxed set.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::INTERNAL_TOPICS;
+use super::change::ChangeKind;
+use super::command::Command;
+use super::decide::Refusal;
+use super::metadata::Metadata;
+use super::minimum::TOPICS_MOVED_MAX;
+use super::replicas::ReplicaSet;
+use super::replicate::RELAXED_LEVEL;
+use super::topic::{PartitionPlace, Topic};
+use crate::log::TopicConfig;
+
+impl Metadata {
+    /// Returns whether a topic with these configs of its own belongs in relaxed sets. The brokers'
+    /// defaults do not count, as they can differ from node to node.
+    pub(super) fn is_relaxed(&self, topic: &str, config: &TopicConfig) -> bool {
+        config.flush_within(0).is_some()
+            && !INTERNAL_TOPICS.contains(&topic)
+            && self.level() >= RELAXED_LEVEL
+    }
+
+    /// Returns whether the partitions that `command` creates belong in relaxed sets.
+    pub(crate) fn creates_relaxed(&self, command: &Command) -> bool {
+        match command {
+            Command::CreateTopic { name, configs, .. } => {
+                TopicConfig::from_overrides(configs).is_ok_and(|it| self.is_relaxed(name, &it))
+            }
+            Command::CreatePartitions { id, .. } => {
+                (self.topic_by_id(*id)).is_some_and(|it| self.is_relaxed(&it.name, &it.config))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns commands for the topics that are in sets of the wrong durability.
+    pub(crate) fn durability_changes(&self) -> Vec<Command> {
+        let has_relaxed_sets = self.sets().any(|set| set.is_relaxed);
+        let must_move = |topic: &&Arc<Topic>| {
+            let is_relaxed = self.is_relaxed(&topic.name, &topic.config);
+            let differs = |id| self.set(id).is_some_and(|set| set.is_relaxed != is_relaxed);
+            let mut sets = topic.runs.iter().flat_map(|run| run.set_counts());
+            (is_relaxed || has_relaxed_sets) && sets.any(|(id, count)| count > 0 && differs(id))
+        };
+        let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
+        topics
+            .map(|it| Command::ApplyDurability { id: it.id })
+            .collect()
+    }
+
+    pub(super) fn apply_durability(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+        let mut topic = Topic::clone(self.known(id)?);
+        let is_relaxed = self.is_relaxed(&topic.name, &topic.config);
+        let mut sets = Vec::new();
+        let mut places: Vec<PartitionPlace> = topic.partitions().collect();
+        for place in &mut places {
+            // A pending election keeps the rules under which the records were acknowledged.
+            if let Some(before) = place.set.and_then(|set| self.set(set))
+                && before.is_relaxed != is_relaxed
+                && before.leader.is_some()
+            {
+                let wanted = ReplicaSet {
+                    is_relaxed,
+                    ..ReplicaSet::clone(before)
+                };
+                place.set = Some(self.set_like(wanted, &mut sets));
+            }
+        }
+        if sets.is_empty() {
+            return Err(Refusal::Unchanged);
+        }
+        topic.place_anew(&places);
+        Ok(ChangeKind::Moved {
+            topic: Arc::new(topic),
+            sets: sets.into(),
+        })
+    }
+}

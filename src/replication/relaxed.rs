@@ -1,0 +1,109 @@
+//! Commits the entries of relaxed sets once every in-sync replica has them in its write buffer.
+//!
+//! This is a faster path beside the commit of flushed write groups, which goes on as for all other
+//! sets. Whatever cannot take it, such as an entry without a copy or one that a follower gets by
+//! catch-up, is committed with its group.
+//!
+//! The leader sends the rows of its open group at once, and positions are the numbers of its own
+//! copies. A follower answers with `Frame::Buffered`, and later with `Frame::Confirmed`.
+
+use std::collections::VecDeque;
+
+use super::following::Trouble;
+use super::frame::Entries;
+use super::leading::{LeaderState, Phase, Sending};
+use super::replicator::{Link, Replicator, ShardStorage};
+use crate::base::{NodeId, is_planted};
+use crate::cluster::SetId;
+use crate::journal::{CopyNumber, Journal, Sequence};
+use crate::log::SetNumber;
+
+/// The leader's view of one follower's write buffer.
+#[derive(Debug, Default)]
+pub struct SentCopies {
+    /// All relaxed entries up to this copy were sent, as far as they are for this follower.
+    pub sent: CopyNumber,
+    /// The number of the last frame with relaxed entries.
+    pub last_frame: u64,
+    /// Earlier values of these two that the follower has not acknowledged.
+    marks: VecDeque<(u64, CopyNumber)>,
+    acknowledged_frames: u64,
+    acknowledged: CopyNumber,
+}
+
+impl SentCopies {
+    /// Notes that all entries up to `copy` have been sent.
+    pub fn on_sent(&mut self, copy: CopyNumber) {
+        self.sent = copy;
+        self.marks
+            .pop_back_if(|(frame, _)| *frame == self.last_frame);
+        self.marks.push_back((self.last_frame, copy));
+        self.on_acknowledged(self.acknowledged_frames);
+    }
+
+    /// Notes that the relaxed entries of this many frames survive a kill of the follower.
+    pub fn on_acknowledged(&mut self, frames: u64) {
+        self.acknowledged_frames = self.acknowledged_frames.max(frames);
+        while let Some((_, copy)) = self.marks.pop_front_if(|(frame, _)| *frame <= frames) {
+            self.acknowledged = copy;
+        }
+    }
+}
+
+impl Sending {
+    /// Returns the leader's copy up to which the follower has all entries of the set. It has none
+    /// before it has flushed its catch-up.
+    pub fn buffered(&self, set: SetId) -> CopyNumber {
+        match self.sets.get(&set) {
+            Some(Phase::Live(_)) if is_planted("sent copies count") => self.copies.sent,
+            Some(Phase::Live(mark)) if self.reached() >= *mark => self.copies.acknowledged,
+            _ => CopyNumber(0),
+        }
+    }
+}
+
+impl Replicator {
+    pub(super) fn on_buffered(&mut self, from: NodeId, frames: u64) -> Result<(), Trouble> {
+        if let Some(Link { sending, .. }) = self.links.get_mut(&from) {
+            if frames > sending.frames_sent() {
+                return Err(Trouble::Malformed);
+            }
+            sending.copies.on_acknowledged(frames);
+        }
+        Ok(())
+    }
+}
+
+impl LeaderState {
+    /// Commits up to `buffered`, which all awaited replicas have. Returns true if that is more.
+    pub fn commit_copies(&mut self, buffered: CopyNumber) -> bool {
+        let advances = self.set.has_minimum() && buffered > self.committed_copy;
+        if advances {
+            self.committed_copy = buffered;
+        }
+        advances
+    }
+}
+
+/// A frame with relaxed entries that a follower has staged.
+#[derive(Clone, Copy, Debug)]
+pub struct StagedFrame {
+    pub number: u64,
+    pub group: Sequence,
+    /// The copy of its last relaxed entry. None if any of them has no copy.
+    pub copy: Option<CopyNumber>,
+}
+
+impl StagedFrame {
+    pub fn survives_kill(&self, journal: &Journal) -> bool {
+        self.copy.is_some_and(|copy| copy <= journal.stored_copy())
+            || self.group <= journal.flushed()
+    }
+}
+
+impl Entries {
+    pub(super) fn has_relaxed_set(&self, storage: &ShardStorage<'_>) -> bool {
+        let mut sets = self.sets.iter();
+        sets.any(|run| storage.partitions.is_relaxed(SetNumber(run.set.0)))
+    }
+}

@@ -1,0 +1,63 @@
+//! Runs in which most topics are relaxed. All checks hold as for flushed topics, so the faults must
+//! leave every acknowledged record on an eligible replica: at most one node ever loses power, and
+//! then every record is committed on two.
+
+use std::ops::Range;
+
+use super::scenario::{DiskLoss, Scenario, pick};
+use super::sim::Sim;
+use crate::base::random::Random;
+
+/// These seeds have relaxed topics, and so has every third one above them.
+const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Relaxed {
+    /// The node whose power can fail. Any other is only killed.
+    pub loses_power: Option<usize>,
+}
+
+impl Relaxed {
+    pub fn of(seed: u64, scenario: &Scenario) -> Option<Self> {
+        let mut random = Random::with_seed(seed).fork(23);
+        let is_drawn = seed >= RELAXED_SEEDS.end && random.one_in(3);
+        let has_second_copy = scenario.nodes() >= 3
+            && scenario.disk_loss == DiskLoss::None
+            && scenario.focus.is_none()
+            && !scenario.is_grown;
+        let node = random.below(scenario.nodes() as u64) as usize;
+        (is_drawn || RELAXED_SEEDS.contains(&seed)).then(|| Self {
+            loses_power: (has_second_copy && !random.one_in(4)).then_some(node),
+        })
+    }
+}
+
+impl Scenario {
+    /// Returns the lowest replication factor and `min.insync.replicas` that power cuts allow.
+    pub fn copies_min(&self) -> u64 {
+        1 + u64::from(self.relaxed.is_some_and(|it| it.loses_power.is_some()))
+    }
+}
+
+impl Sim {
+    /// Draws a value of `flush.messages`, in a run with relaxed topics.
+    pub fn draw_flush_messages(&mut self) -> Option<&'static str> {
+        self.scenario.relaxed?;
+        Some(pick(&mut self.random, &["1", "20", "1000000", "1000000"]))
+    }
+
+    /// Cuts the node's power. If it must keep its page cache, it is cut off and killed instead.
+    pub fn cut_power(&mut self, node: usize) {
+        let relaxed = self.scenario.relaxed;
+        if relaxed.is_none_or(|it| it.loses_power == Some(node)) {
+            self.tally.add(
+                "fault: power cut with relaxed topics",
+                relaxed.is_some().into(),
+            );
+            self.cluster.cut_power(node);
+        } else {
+            self.cluster.cut_off(node);
+            self.cluster.kill(node);
+        }
+    }
+}

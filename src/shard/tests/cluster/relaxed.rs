@@ -1,0 +1,153 @@
+//! Relaxed topics on a cluster: what is acknowledged without a disk, and who leads after a power
+//! cut. The topic is on nodes 2, 3 and 4 of five.
+
+use super::Cluster;
+use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
+use super::placing::MINIMUM;
+use super::replicas::finding;
+use crate::base::plant::plant;
+use crate::base::random::Random;
+use crate::base::{ShardId, Span};
+use crate::runtime::sim::DiskFaults;
+use crate::shard::tests::configs::{SET, TOPIC, edit_of};
+use crate::shard::tests::{batch_of, fetch_of, produce_of, values_in};
+
+/// Each of the two partitions has the flushed record "old".
+fn start(seed: u64) -> Cluster {
+    let configs = [(MINIMUM, "2"), ("flush.messages", "1000000")];
+    let mut cluster = with_configs(seed, 1, &[&[2, 3, 4], &[2, 3, 4]], &configs);
+    (0..2).for_each(|partition| write(&mut cluster, partition, "old"));
+    cluster.pass(Span::millis(200));
+    cluster
+}
+
+fn stall_disk(cluster: &mut Cluster, node: usize) {
+    let stalled = DiskFaults {
+        latency_max: Span::seconds(1_000_000),
+        ..DiskFaults::NONE
+    };
+    cluster.set_faults(node, 0, stalled);
+}
+
+fn is_acknowledged(cluster: &mut Cluster, acks: i16) -> bool {
+    let request = produce_of("t", 0, acks, batch_of(b"new"));
+    let response = cluster.ask_within(Span::millis(100), 2, &request, 9);
+    response.is_some_and(|it| it.responses[0].partition_responses[0].error_code == 0)
+}
+
+#[test]
+fn records_are_acknowledged_and_read_without_any_disk_and_survive_a_kill_of_all() {
+    let mut cluster = start(1);
+    (2..5).for_each(|node| stall_disk(&mut cluster, node));
+
+    assert!(is_acknowledged(&mut cluster, 1) && is_acknowledged(&mut cluster, -1));
+    let fetched = cluster.ask(2, &fetch_of(&[("t", 0, 1)], 0, 0), 11);
+    (2..5).for_each(|node| cluster.kill(node));
+    (2..5).for_each(|node| cluster.mend_disks(node));
+    (2..5).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+
+    let records = fetched.responses[0].partitions[0].records.as_ref();
+    assert_eq!(values_in(records), [b"new", b"new"]);
+    check(&mut cluster, 0, &["old", "new", "new"]);
+}
+
+#[test]
+fn acks_all_waits_for_every_in_sync_replica() {
+    let mut cluster = start(2);
+
+    cluster.net.world(4).pause(Span::seconds(1));
+
+    assert!(is_acknowledged(&mut cluster, 1));
+    assert!(!is_acknowledged(&mut cluster, -1));
+}
+
+#[test]
+fn a_change_of_the_config_moves_the_topic_between_relaxed_and_flushed_sets() {
+    let mut cluster = start(3);
+
+    for (value, is_relaxed) in [("1", false), ("500", true), ("1", false)] {
+        cluster.ask(
+            0,
+            &edit_of(TOPIC, "t", &[("flush.messages", SET, Some(value))]),
+            1,
+        );
+        cluster.until("it has moved", |it| {
+            set_of(it, 0).is_some_and(|set| set.is_relaxed == is_relaxed)
+        });
+        write(&mut cluster, 0, value);
+    }
+    stall_disk(&mut cluster, 4);
+
+    check(&mut cluster, 0, &["old", "1", "500", "1"]);
+    assert!(!is_acknowledged(&mut cluster, -1));
+}
+
+/// The leader loses its page cache, and returns long before the other eligible replica.
+fn lose_the_leaders_tail() {
+    let mut cluster = start(4);
+    kill_and_wait(&mut cluster, 4);
+    let mut flushed = cluster.net.world(2).disk(ShardId::ZERO).copy_with_fate(3);
+    flushed.cut_power();
+    stall_disk(&mut cluster, 2);
+    assert!(is_acknowledged(&mut cluster, -1));
+
+    (2..4).for_each(|node| cluster.kill(node));
+    *cluster.net.world(2).disk(ShardId::ZERO) = flushed;
+    [2, 4].into_iter().for_each(|node| cluster.boot(node));
+    cluster.pass(Span::seconds(30));
+    assert_eq!(leader(&mut cluster, 0), None, "elected too early");
+    cluster.boot(3);
+    cluster.until_whole();
+
+    check(&mut cluster, 0, &["old", "new"]);
+}
+
+#[test]
+fn a_replica_that_has_lost_its_tail_is_not_elected_over_one_that_has_not() {
+    lose_the_leaders_tail();
+
+    let _planted = plant("relaxed sets do not wait");
+    assert!(finding(lose_the_leaders_tail).is_some_and(|it| it.contains("elected too early")));
+}
+
+#[test]
+fn after_power_cuts_of_all_replicas_they_agree_on_a_prefix_with_all_flushed_records() {
+    let mut lost = 0;
+    for seed in 0..12 {
+        let (mut cluster, mut random) = (start(seed), Random::with_seed(seed));
+        let mut written = [vec!["old".to_owned()], vec!["old".to_owned()]];
+        for number in 0..20 {
+            if random.one_in(3) {
+                stall_disk(&mut cluster, 2 + random.below(3) as usize);
+            }
+            let (partition, value) = (random.below(2), format!("{number:0600}"));
+            write(&mut cluster, partition as u32, &value);
+            written[partition as usize].push(value);
+        }
+
+        (2..5).for_each(|node| cluster.cut_power(node));
+        cluster.net.heal();
+        for node in (0..3).map(|it| 2 + (seed as usize + it) % 3) {
+            cluster.mend_disks(node);
+            cluster.boot(node);
+            cluster.pass(Span::millis(random.below(3_000)));
+        }
+        cluster.until_whole();
+
+        for (partition, written) in (0..).zip(&written) {
+            write(&mut cluster, partition, "later");
+            cluster.pass(Span::millis(200));
+            let stream = cluster.place("t", partition).stream;
+            let kept = (cluster.values_on_disk(2, stream).len() - 1).max(1);
+            let prefix = written[..kept].iter().map(String::as_str);
+            check(
+                &mut cluster,
+                partition,
+                &Vec::from_iter(prefix.chain(["later"])),
+            );
+            lost += written.len() - kept;
+        }
+    }
+    assert!(lost > 0, "no power cut took anything");
+}
