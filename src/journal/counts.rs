@@ -19,7 +19,7 @@ static FLUSH_LIMIT: Metric = Metric::gauge(
 );
 static STALLS: Metric = Metric::counter(
     "thalweg_journal_write_stalls_total",
-    "Times that a small write took over 3 ms, and eight times as long as the fastest one.",
+    "Times that a small write took 3 ms or longer.",
 );
 static ENTRIES: Metric = Metric::counter(
     "thalweg_journal_entries_total",

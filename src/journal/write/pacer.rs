@@ -15,9 +15,8 @@ use crate::base::{Span, Ticks};
 const WINDOW: Span = Span::millis(500);
 /// Larger groups are limited by the device's bandwidth. They neither wait nor count as stalls.
 pub const PACED_BYTES_MAX: usize = 64 << 10;
-/// A write has stalled if it took this long, and `STALL_FACTOR` times as long as the fastest one.
+/// A write has stalled if it took this long.
 const STALL_MIN: Span = Span::millis(3);
-const STALL_FACTOR: u64 = 8;
 /// Writes that end within this time of each other have waited for the same stall.
 const SAME_STALL: Span = Span::millis(1);
 /// A window with this many stalls is throttled.
@@ -62,7 +61,6 @@ pub struct Pacer {
     window_ends: Ticks,
     /// The journal's count of entries when the window began.
     entries_before: u64,
-    fastest: Option<Span>,
     stall_ended: Ticks,
     next_write: Ticks,
     /// Stalls since the start.
@@ -109,12 +107,7 @@ impl Pacer {
     /// Notes that the write of a small group has ended.
     #[inline]
     pub fn on_written(&mut self, began: Ticks, now: Ticks) {
-        let took = now.since(began);
-        let fastest = *self
-            .fastest
-            .insert(self.fastest.map_or(took, |it| it.min(took)));
-        let has_stalled = took >= STALL_MIN && took.0 / STALL_FACTOR >= fastest.0;
-        if has_stalled && now >= self.stall_ended + SAME_STALL {
+        if now >= began + STALL_MIN && now >= self.stall_ended + SAME_STALL {
             self.stall_ended = now;
             self.window.stalls += 1;
             self.stalls += 1;

@@ -7,6 +7,7 @@ use super::placing::MINIMUM;
 use super::replicas::finding;
 use crate::base::plant::plant;
 use crate::base::random::Random;
+use crate::base::scale::scale_down;
 use crate::base::{ShardId, Span};
 use crate::runtime::sim::DiskFaults;
 use crate::shard::tests::configs::{SET, TOPIC, edit_of};
@@ -113,6 +114,8 @@ fn a_replica_that_has_lost_its_tail_is_not_elected_over_one_that_has_not() {
 
 #[test]
 fn after_power_cuts_of_all_replicas_they_agree_on_a_prefix_with_all_flushed_records() {
+    // The unflushed records must fit into the window of a link.
+    scale_down(Some(false));
     let mut lost = 0;
     for seed in 0..12 {
         let (mut cluster, mut random) = (start(seed), Random::with_seed(seed));
