@@ -3,6 +3,8 @@
 
 mod support;
 
+#[path = "commands/durability.rs"]
+mod durability;
 #[path = "commands/members.rs"]
 mod members;
 #[path = "commands/shares.rs"]

@@ -263,7 +263,7 @@ pub enum Topic {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Show partitions, leaders and ids of one topic, or of all.
+    /// Show partitions, leaders, ids and durability of one topic, or of all.
     #[command(after_help = "Example:\n  thalweg topic describe orders")]
     Describe {
         name: Option<String>,

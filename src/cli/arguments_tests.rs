@@ -1,10 +1,11 @@
 use super::*;
-use clap::{Arg, CommandFactory};
+use crate::cli::durability::command_with_flag;
+use clap::Arg;
 use std::collections::BTreeSet;
 
 #[test]
 fn the_flags_are_consistent() {
-    Arguments::command().debug_assert();
+    command_with_flag().debug_assert();
 }
 
 #[test]
@@ -33,7 +34,7 @@ fn commands() -> Vec<(String, clap::Command)> {
         }
     }
     let mut found = Vec::new();
-    gather(&Arguments::command(), "thalweg", &mut found);
+    gather(&command_with_flag(), "thalweg", &mut found);
     found
 }
 

@@ -21,7 +21,7 @@ use crate::wire::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
 };
 
-const TOPIC: i8 = 2;
+pub(super) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;

@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 
+use clap::Error;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Error, Parser};
 
 use super::arguments::Arguments;
+use super::durability::parse_and_expand;
 
 /// Flags for what is a word of its own here.
 const WORDS: [&str; 3] = ["--topic", "-t", "--group"];
@@ -90,7 +91,7 @@ pub fn parse() -> Arguments {
 fn read(mut words: Vec<OsString>) -> Result<Arguments, Error> {
     let mut moved = Vec::new();
     loop {
-        let error = match Arguments::try_parse_from(&words) {
+        let error = match parse_and_expand(&words) {
             Ok(arguments) => return Ok(arguments),
             Err(error) => error,
         };

@@ -20,6 +20,7 @@ pub mod data_dir;
 pub mod demo;
 pub mod doctor;
 pub mod driver;
+mod durability;
 mod duration;
 pub mod elect;
 pub mod group;
@@ -52,11 +53,10 @@ use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
-use clap::CommandFactory;
-
 use crate::runtime::{end_with_closed_pipe, keep_freed_memory};
 
-use arguments::{Arguments, Cluster, Command, Consume};
+use arguments::{Cluster, Command, Consume};
+use durability::command_with_flag;
 
 /// With the commit that it was built from, if that is known.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
@@ -227,11 +227,9 @@ pub fn main() -> ExitCode {
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Completions { shell } => {
-            manual::print_completions(Arguments::command(), shell).map(|()| 0)
+            manual::print_completions(command_with_flag(), shell).map(|()| 0)
         }
-        Command::Manual { folder } => {
-            manual::write_pages(Arguments::command(), &folder).map(|()| 0)
-        }
+        Command::Manual { folder } => manual::write_pages(command_with_flag(), &folder).map(|()| 0),
     };
     match result {
         Ok(code) => ExitCode::from(code),
@@ -252,7 +250,7 @@ mod tests {
     fn readme_and_help_list_every_exit_code() {
         let readme = include_str!("../../tuning/operating.md").split_whitespace();
         let readme = readme.collect::<Vec<_>>().join(" ");
-        let help = Arguments::command().render_help().to_string();
+        let help = command_with_flag().render_help().to_string();
 
         let codes = EXIT_CODES.map(|(code, words)| format!("{code} {words}"));
 

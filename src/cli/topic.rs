@@ -1,5 +1,6 @@
 //! `thalweg topic`: create, list, describe, alter, delete. `replicate` has a file of its own.
 
+use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use kafka_protocol::protocol::Request;
@@ -18,6 +19,7 @@ use crate::wire::messages::{
 use super::arguments::{Broker, Output, Topic};
 use super::client::{Client, NEWEST, check, shown, text};
 use super::config::{self, Changes, Resource};
+use super::durability::{self, Durability};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::{Failure, replicate, say};
@@ -217,6 +219,21 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 }
 
 fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
+    // `topic describe | grep` should not print a line for every topic.
+    let shows_durability = name.is_some() || std::io::stdout().is_terminal();
+    describe_with(name, broker, shows_durability)
+}
+
+/// Prints what `topic describe` prints on standard output, and nothing on standard error.
+pub(super) fn describe_partitions(name: &str, broker: &Broker) -> Result<(), Failure> {
+    describe_with(Some(name), broker, false)
+}
+
+fn describe_with(
+    name: Option<&str>,
+    broker: &Broker,
+    shows_durability: bool,
+) -> Result<(), Failure> {
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let mut reply = ask_metadata(name, &mut client)?;
     let numbers = client.node_numbers();
@@ -232,13 +249,14 @@ fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
         let partitions = &mut topic.partitions;
         partitions.sort_by_key(|partition| partition.partition_index);
     }
+    let described = (shows_durability || broker.output == Output::Json)
+        .then(|| durability::describe(reply.topics.iter().filter_map(name_of), &mut client));
+    let durability_of = |topic| described.as_ref()?.get(name_of(topic)?).copied();
+    let mut topics = reply.topics.iter().map(|it| (it, durability_of(it)));
     match broker.output {
-        Output::Text => reply
-            .topics
-            .iter()
-            .try_for_each(|it| print_topic(it, numbers)),
+        Output::Text => topics.try_for_each(|it| print_topic(it.0, it.1, numbers)),
         Output::Json => {
-            let topics: Vec<_> = reply.topics.iter().map(json_topic).collect();
+            let topics: Vec<_> = topics.map(|it| json_topic(it.0, it.1)).collect();
             say(json!(topics))
         }
     }
@@ -260,7 +278,11 @@ fn ask_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataRespo
     Ok(reply)
 }
 
-fn print_topic(topic: &MetadataResponseTopic, numbers: NodeNumbers) -> Result<(), Failure> {
+fn print_topic(
+    topic: &MetadataResponseTopic,
+    durability: Option<Durability>,
+    numbers: NodeNumbers,
+) -> Result<(), Failure> {
     let ids = |nodes: &[BrokerId]| numbers.join(nodes.iter().map(|id| id.0), ",");
     say(format_args!(
         "Topic: {}  Id: {}  Partitions: {}",
@@ -268,6 +290,10 @@ fn print_topic(topic: &MetadataResponseTopic, numbers: NodeNumbers) -> Result<()
         topic.topic_id,
         topic.partitions.len()
     ))?;
+    if let Some(durability) = durability {
+        // Scripts count the lines and fields of standard output, so nothing is added there.
+        let _ = writeln!(std::io::stderr(), "Durability: {}", durability.name());
+    }
     let mut table = Table::new(&["partition", "leader", "epoch", "replicas", "in sync"]);
     for partition in &topic.partitions {
         let leader = match partition.leader_id.0 {
@@ -285,7 +311,7 @@ fn print_topic(topic: &MetadataResponseTopic, numbers: NodeNumbers) -> Result<()
     say(table)
 }
 
-fn json_topic(topic: &MetadataResponseTopic) -> serde_json::Value {
+fn json_topic(topic: &MetadataResponseTopic, durability: Option<Durability>) -> serde_json::Value {
     let partitions: Vec<_> = topic
         .partitions
         .iter()
@@ -299,7 +325,12 @@ fn json_topic(topic: &MetadataResponseTopic) -> serde_json::Value {
             })
         })
         .collect();
-    json!({ "name": name_of(topic), "id": topic.topic_id.to_string(), "partitions": partitions })
+    json!({
+        "name": name_of(topic),
+        "id": topic.topic_id.to_string(),
+        "partitions": partitions,
+        "durability": durability.map(Durability::name),
+    })
 }
 
 fn name_of(topic: &MetadataResponseTopic) -> Option<&str> {

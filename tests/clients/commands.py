@@ -26,13 +26,15 @@ COMMANDS = [
     ("cluster status", ""),
     ("cluster status --output json", ""),
     ("cluster status --check --wait 30s", ""),
-    ("topic create orders --partitions 3 --config retention.ms=7200000", ""),
+    # Topics that are described set their durability, because the two defaults differ.
+    ("topic create orders --partitions 3 --durability flushed --config retention.ms=7200000", ""),
     ("topic create orders --partitions 3", "", 1),
     ("topic create bad/name", "", 1),
     ("topic create wrong --config no.such.config=1", "", 1),
     ("topic create wrong --config retention.ms=soon", "", 1),
     ("topic create many --replication-factor 5", "", 1),
-    ("topic create once --replication-factor 1 --partitions 2", ""),
+    ("topic create once --replication-factor 1 --partitions 2 --durability relaxed", ""),
+    ("topic describe once", ""),
     ("topic delete once", ""),
     ("topic list", ""),
     ("topic list --output json", ""),
@@ -76,7 +78,7 @@ COMMANDS = [
     ("transaction abort nobody --output json", "", 1),
 ]
 ADMIN = [
-    ("topic create stock --partitions 2", ""),
+    ("topic create stock --partitions 2 --config flush.ms=1000", ""),
     ("topic alter stock --partitions 4 --config segment.ms=70000", ""),
     ("topic alter stock --partitions 1", "", 1),
     ("topic alter stock", "", 2),

@@ -220,10 +220,7 @@ fn quick_start(address: SocketAddr, talk: Talk) -> Result<(), Failure> {
         broker: broker.clone(),
     })?;
     show("topic describe quickstart")?;
-    topic::run(&Topic::Describe {
-        name: Some(TOPIC.to_owned()),
-        broker: broker.clone(),
-    })?;
+    topic::describe_partitions(TOPIC, &broker)?;
     show("topic list")?;
     topic::run(&Topic::List {
         broker: broker.clone(),

@@ -144,11 +144,7 @@ fn make_topic(servers: &[String], broker: &Broker, talk: Talk) -> Result<(), Fai
 /// Shows who leads what, and which replicas are in sync.
 fn describe(broker: &Broker, talk: Talk) -> Result<(), Failure> {
     talk.say(&format!("\n$ thalweg topic describe {TOPIC}\n"))?;
-    let describe = Topic::Describe {
-        name: Some(TOPIC.to_owned()),
-        broker: broker.clone(),
-    };
-    topic::run(&describe).map(drop)
+    topic::describe_partitions(TOPIC, broker)
 }
 
 type Acks = Vec<Vec<Ack>>;

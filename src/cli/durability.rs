@@ -1,0 +1,138 @@
+//! A topic's durability: one word for Kafka's `flush.messages` and `flush.ms`.
+//!
+//! `--durability` is a shorthand for `--config`. It is expanded when the command line is parsed, so
+//! the public `Topic::Create` has no field for it.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::{Arg, CommandFactory, Error, FromArgMatches, ValueEnum};
+
+use super::arguments::{Arguments, Command, Topic};
+use super::client::{Client, text};
+use super::config::TOPIC;
+use crate::log::TopicConfig;
+use crate::wire::messages::DescribeConfigsRequest;
+use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
+use crate::wire::messages::describe_configs_response::DescribeConfigsResult;
+
+const FLAG: &str = "durability";
+const FLUSH_MESSAGES: &str = "flush.messages";
+const FLUSH_MS: &str = "flush.ms";
+/// Kafka's default for both keys.
+const UNLIMITED: i64 = i64::MAX;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Durability {
+    /// After the flush: records survive a loss of power.
+    Flushed,
+    /// Before the flush, as by default in Kafka: records survive a crash of the broker.
+    Relaxed,
+}
+
+impl Durability {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Flushed => "flushed",
+            Self::Relaxed => "relaxed",
+        }
+    }
+
+    /// Adds the keys that `configs` lacks. Fails if one that it has asks for the other durability.
+    fn add_to(self, configs: &mut Vec<(String, String)>) -> Result<(), String> {
+        if let Some((key, value)) = configs.iter().find(|it| self.conflicts_with(&it.0, &it.1)) {
+            return Err(format!(
+                "'--{FLAG} {}' conflicts with '--config {key}={value}'; give only one of them",
+                self.name()
+            ));
+        }
+        let keys: &[_] = match self {
+            // Without `flush.ms`, the broker's `log.flush.interval.ms` could relax the topic.
+            Self::Flushed => &[(FLUSH_MESSAGES, 1), (FLUSH_MS, UNLIMITED)],
+            Self::Relaxed => &[(FLUSH_MESSAGES, UNLIMITED)],
+        };
+        for (key, value) in keys {
+            if !configs.iter().any(|it| it.0 == *key) {
+                configs.push(((*key).to_owned(), value.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// A value that is no number is left for the broker to refuse.
+    fn conflicts_with(self, key: &str, value: &str) -> bool {
+        match (self, key, value.parse::<i64>()) {
+            (Self::Flushed, FLUSH_MESSAGES, Ok(count)) => count != 1,
+            (Self::Flushed, FLUSH_MS, Ok(ms)) => ms != UNLIMITED,
+            (Self::Relaxed, FLUSH_MESSAGES, Ok(count)) => count == 1,
+            _ => false,
+        }
+    }
+
+    fn of(topic: &DescribeConfigsResult) -> Option<Self> {
+        let number = |key: &str| {
+            let config = topic.configs.iter().find(|it| it.name.as_str() == key)?;
+            config.value.as_deref()?.parse().ok()
+        };
+        let config = TopicConfig {
+            flush_messages: number(FLUSH_MESSAGES)?,
+            flush_ms: number(FLUSH_MS).unwrap_or(UNLIMITED),
+            ..TopicConfig::default()
+        };
+        Some(
+            config
+                .flush_within(1)
+                .map_or(Self::Flushed, |_| Self::Relaxed),
+        )
+    }
+}
+
+/// The whole command line: that of `Arguments`, and `topic create --durability`.
+pub(super) fn command_with_flag() -> clap::Command {
+    let flag = Arg::new(FLAG)
+        .long(FLAG)
+        .value_name("MODE")
+        .value_parser(clap::value_parser!(Durability))
+        .help("When records are acknowledged [default: the broker's; flushed on Thalweg]");
+    Arguments::command().mut_subcommand("topic", |topic| {
+        topic.mut_subcommand("create", |create| create.arg(flag))
+    })
+}
+
+/// Parses a command line, and expands `--durability` into topic configs.
+pub(super) fn parse_and_expand(words: &[OsString]) -> Result<Arguments, Error> {
+    let matches = command_with_flag().try_get_matches_from(words)?;
+    let mut arguments = Arguments::from_arg_matches(&matches)?;
+    let topic = matches.subcommand_matches("topic");
+    if let Command::Topic(Topic::Create { configs, .. }) = &mut arguments.command
+        && let Some(create) = topic.and_then(|it| it.subcommand_matches("create"))
+        && let Some(durability) = create.get_one::<Durability>(FLAG)
+    {
+        let conflict = |message| Error::raw(ErrorKind::ArgumentConflict, format!("{message}\n"));
+        durability.add_to(configs).map_err(conflict)?;
+    }
+    Ok(arguments)
+}
+
+/// Returns the durability of each topic whose configs the broker describes. A refusal is no error:
+/// DescribeConfigs needs a permission that Metadata does not.
+pub(super) fn describe<'a>(
+    topics: impl Iterator<Item = &'a str>,
+    client: &mut Client,
+) -> BTreeMap<String, Durability> {
+    let resources = topics.map(|name| {
+        DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(text(name))
+            .with_configuration_keys(Some(vec![text(FLUSH_MESSAGES), text(FLUSH_MS)]))
+    });
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+    let results = client
+        .call(&request)
+        .into_iter()
+        .flat_map(|it| it.1.results);
+    results
+        .filter_map(|it| Some((it.resource_name.to_string(), Durability::of(&it)?)))
+        .collect()
+}
