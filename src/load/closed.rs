@@ -121,6 +121,8 @@ struct Link<'a> {
     stream: TcpStream,
     reader: Reader,
     frames: Encoder<'a>,
+    /// The most requests in flight.
+    window: usize,
     /// The bytes of `frames` that the socket has not taken yet.
     unsent: Range<usize>,
     /// When each request that is not answered yet was sent.
@@ -236,7 +238,7 @@ impl<'a> Producer<'a> {
         let requests = batches.div_ceil(self.places.request_batches());
         let mut owed = unanswered.sent_ns.clone();
         owed.resize(requests as usize, owed.back().copied().unwrap_or_default());
-        match Link::new(&self.job, stream, frames) {
+        match Link::new(&self.job, self.places.lane, stream, frames) {
             Ok(link) => {
                 self.link = Some(Link {
                     owed,
@@ -287,10 +289,15 @@ impl<'a> Link<'a> {
     fn first(job: &Job<'a>, places: &Places<'_>) -> Result<Self, LoadError> {
         let stream = connect_lane(job, places.lane)?;
         let frames = encoder(job, places, producer_id(job)?, job.plan.in_flight as usize);
-        Self::new(job, stream, frames)
+        Self::new(job, places.lane, stream, frames)
     }
 
-    fn new(job: &Job<'a>, stream: TcpStream, frames: Encoder<'a>) -> Result<Self, LoadError> {
+    fn new(
+        job: &Job<'a>,
+        lane: Lane,
+        stream: TcpStream,
+        frames: Encoder<'a>,
+    ) -> Result<Self, LoadError> {
         let reader = Reader::of(&stream, REPLY_BUFFER_BYTES)?;
         stream
             .set_nonblocking(true)
@@ -300,6 +307,7 @@ impl<'a> Link<'a> {
             stream,
             reader,
             frames,
+            window: job.window(lane),
             unsent: 0..0,
             in_flight: VecDeque::new(),
             owed: VecDeque::new(),
@@ -356,7 +364,7 @@ impl<'a> Link<'a> {
 
     /// Sends requests until the window is full or the socket takes no more.
     fn fill_window(&mut self, places: &mut Places<'_>) -> Result<(), LoadError> {
-        let window = self.job.plan.in_flight as usize;
+        let window = self.window;
         let request_quota = places.request_quota();
         loop {
             if !self

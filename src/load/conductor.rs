@@ -259,8 +259,9 @@ pub type Producing<'scope> = Vec<ScopedJoinHandle<'scope, Vec<ProducerEnd>>>;
 pub fn start_producers<'scope, 'env>(
     scope: &'scope Scope<'scope, 'env>,
     job: Job<'env>,
-    lanes: Vec<Lane>,
+    mut lanes: Vec<Lane>,
 ) -> Producing<'scope> {
+    lanes.retain(|it| job.uses(*it));
     // A thread that keeps a schedule sleeps until its next record is due, so each lane has its own.
     let threads = match job.schedule {
         Some(_) => lanes.len(),

@@ -18,6 +18,7 @@ mod stamp;
 
 mod records;
 mod route;
+mod window;
 
 mod batch;
 mod cargo;
@@ -63,4 +64,5 @@ pub use ledger::Verdict;
 pub use measure::{Latencies, Side};
 pub use plan::{Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};
-pub use run::{Observer, Outcome, Tick, run};
+pub use run::{Observer, Outcome, Tick, run, run_with_scope};
+pub use window::WindowScope;

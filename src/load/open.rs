@@ -42,6 +42,8 @@ pub struct Schedule<'a> {
     stagger_ns: f64,
     batch_records: u64,
     request_records: f64,
+    /// Between two records of a batch, if a producer fills one batch after the other.
+    sticky_ns: Option<f64>,
     route: &'a Route,
 }
 
@@ -59,8 +61,16 @@ impl<'a> Schedule<'a> {
             stagger_ns: record_ns / idle * request_records,
             batch_records: u64::from(batch_records),
             request_records,
+            sticky_ns: None,
             route,
         }
+    }
+
+    /// With `is_sticky`, a batch has consecutive records of its producer, so the time in which it
+    /// fills does not depend on the number of lanes. The times of sending stay the same.
+    pub fn sticky(self, plan: &Plan, is_sticky: bool) -> Self {
+        let sticky_ns = is_sticky.then_some(self.record_ns * f64::from(plan.all_producers()));
+        Self { sticky_ns, ..self }
     }
 
     pub fn start_at(&self, now_ns: u64) {
@@ -70,6 +80,14 @@ impl<'a> Schedule<'a> {
 
     /// When the `record`-th record of `lane` is due.
     pub fn due_ns(&self, lane: Lane, record: u64) -> u64 {
+        let Some(each_ns) = self.sticky_ns else {
+            return self.evenly_due_ns(lane, record);
+        };
+        let later = self.batch_records - 1 - record % self.batch_records;
+        self.evenly_due_ns(lane, record + later) - (each_ns * later as f64) as u64
+    }
+
+    fn evenly_due_ns(&self, lane: Lane, record: u64) -> u64 {
         let each = self.interval_ns(lane);
         // A producer's lanes take turns: all at once, and few requests a second, would be a burst
         // at the beginning and less than the rate after it.
@@ -84,9 +102,9 @@ impl<'a> Schedule<'a> {
         self.due_ns(places.lane, places.record_in_lane(record))
     }
 
-    /// How many records of `lane` are due at `at_ns`.
+    /// How many records of `lane` are due at `at_ns`. If sticky, only whole batches are exact.
     pub fn records_due(&self, lane: Lane, at_ns: u64) -> u64 {
-        let since_first = at_ns.checked_sub(self.due_ns(lane, 0));
+        let since_first = at_ns.checked_sub(self.evenly_due_ns(lane, 0));
         since_first.map_or(0, |ns| (ns as f64 / self.interval_ns(lane)) as u64 + 1)
     }
 

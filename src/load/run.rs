@@ -18,10 +18,11 @@ use super::ledger::{Ledger, Reading, Verdict};
 use super::measure::{Latencies, Phase, Shared, Side};
 use super::open::Schedule;
 use super::rate::Measured;
+use super::records::KeySpread;
 use super::route::Route;
 use super::sender::{Job, ProducerEnd, connect};
 use super::verify::verify;
-use super::{Length, LoadError, Plan, Workload};
+use super::{Length, LoadError, Plan, WindowScope, Workload};
 use crate::base::ByteCount;
 use crate::wire::ErrorCode;
 
@@ -131,6 +132,15 @@ impl Outcome {
 
 /// Runs `plan` and judges it. An error means that there was nothing to judge.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadError> {
+    run_with_scope(plan, WindowScope::Leader, observer)
+}
+
+/// As `run`. With `WindowScope::Producer`, brokers get the same load however many ids they list.
+pub fn run_with_scope(
+    plan: &Plan,
+    scope: WindowScope,
+    observer: &mut dyn Observer,
+) -> Result<Outcome, LoadError> {
     plan.check()?;
     let spread = plan.keys.spread(plan.partitions);
     let mut admin = Admin::connect(plan.address)?;
@@ -148,13 +158,10 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
         let guarantees = Some(admin.guarantees(plan)?);
-        let cargo = Cargo::new(plan, spread.as_ref(), route.leaders.len());
-        let outcome = on_topics(plan, &cargo, &route, form, observer)?;
+        let outcome = on_topics(plan, scope, spread.as_ref(), &route, form, observer)?;
         Ok(Outcome {
             made_in,
             described_in,
-            batch_records: cargo.records,
-            batch_bytes: ByteCount(cargo.batch_bytes),
             rate_wanted: plan.rate,
             guarantees,
             is_chase: plan.workload == Workload::Both && plan.rate.is_none(),
@@ -185,11 +192,22 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadErro
 /// The run itself, on topics that exist.
 fn on_topics(
     plan: &Plan,
-    cargo: &Cargo,
+    scope: WindowScope,
+    spread: Option<&KeySpread>,
     route: &Route,
     form: Form,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
+    let scope = match plan.has_lane_per_partition() {
+        // These lanes are the same for every cluster.
+        true => WindowScope::Leader,
+        false => scope,
+    };
+    let requests_filling = match scope.is_sticky(plan) {
+        true => 1,
+        false => route.leaders.len(),
+    };
+    let cargo = &Cargo::new(plan, spread, requests_filling);
     let places = places(&ends(plan, route)?, None);
     let idle: Vec<TcpStream> = (0..plan.idle)
         .map(|_| connect(plan.address))
@@ -202,6 +220,7 @@ fn on_topics(
         route,
         shared: &shared,
         form,
+        scope,
         schedule: None,
         quota: None,
     };
@@ -210,7 +229,11 @@ fn on_topics(
         Workload::Produce | Workload::Both | Workload::EndToEnd => live(&job, &places, observer),
     };
     drop(idle);
-    ran
+    Ok(Outcome {
+        batch_records: cargo.records,
+        batch_bytes: ByteCount(cargo.batch_bytes),
+        ..ran?
+    })
 }
 
 /// Producing, with or without consumers at the tail; then everything is read back.
@@ -232,7 +255,8 @@ fn live(
     let (records, now) = (job.cargo.records, job.shared.now_ns());
     let schedule = plan
         .rate
-        .map(|rate| Schedule::new(plan, job.route, rate, records, now));
+        .map(|rate| Schedule::new(plan, job.route, rate, records, now))
+        .map(|it| it.sticky(plan, job.scope.is_sticky(plan)));
     let job = Job {
         schedule: schedule.as_ref(),
         quota: quota(job),
@@ -276,7 +300,8 @@ fn quota(job: &Job<'_>) -> Option<u64> {
     let lanes = match job.plan.workload {
         Workload::EndToEnd => 1,
         Workload::Produce | Workload::Both | Workload::Consume => {
-            job.route.lanes_of(0..job.plan.producers).len() as u64
+            let lanes = job.route.lanes_of(0..job.plan.producers).into_iter();
+            lanes.filter(|it| job.uses(*it)).count() as u64
         }
     };
     match job.plan.length {
@@ -349,6 +374,7 @@ fn fill(
     filling.enter(Phase::Measure);
     let fill = Job {
         shared: &filling,
+        scope: WindowScope::Leader,
         quota: Some(records.div_ceil(lanes.len() as u64)),
         ..*job
     };

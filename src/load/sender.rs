@@ -17,7 +17,7 @@ use super::measure::{Shared, Side};
 use super::open::Schedule;
 use super::places::Places;
 use super::route::{Global, Lane, Route};
-use super::{LoadError, Plan};
+use super::{LoadError, Plan, WindowScope};
 use crate::base::limits::LOCAL_CONGESTION_CONTROL;
 
 /// A broker that is silent for 30 s counts as dead.
@@ -35,6 +35,7 @@ pub struct Job<'a> {
     pub shared: &'a Shared,
     /// The form of Produce and Fetch that the broker supports.
     pub form: Form,
+    pub scope: WindowScope,
     /// When records are due. Open loops only.
     pub schedule: Option<&'a Schedule<'a>>,
     /// How many records one lane sends in the measured part, if that is what ends it.
@@ -42,6 +43,16 @@ pub struct Job<'a> {
 }
 
 impl Job<'_> {
+    /// The requests that this lane has in flight in a closed loop.
+    pub fn window(&self, lane: Lane) -> usize {
+        self.scope.window(self.plan, self.route, lane) as usize
+    }
+
+    /// Whether this lane sends anything.
+    pub fn uses(&self, lane: Lane) -> bool {
+        self.plan.rate.is_some() || self.window(lane) > 0
+    }
+
     /// Batches in one request of this lane.
     pub fn request_batches(&self, lane: Lane) -> u64 {
         let wanted = self.plan.request_batches;

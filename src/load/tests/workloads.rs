@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::stub::{Lie, Stub};
 use crate::base::ByteCount;
-use crate::load::{Keys, Length, Observer, Outcome, Plan, RecordSizes, Workload, run};
+use crate::load::{
+    Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload, run, run_with_scope,
+};
 use crate::wire::batch::Codec;
 
 struct Nobody;
@@ -354,4 +356,44 @@ fn without_a_lead_nothing_is_measured_before_the_measured_part() {
 
     assert!(!outcome.produced.latencies.is_empty());
     assert!(outcome.produced.before.is_empty());
+}
+
+#[test]
+fn a_window_for_the_whole_producer_needs_fewer_connections_for_the_same_records() {
+    let [each, shared] = [WindowScope::Leader, WindowScope::Producer].map(|scope| {
+        let stub = Stub::of_brokers(2, Lie::None);
+        let plan = Plan {
+            producers: 4,
+            in_flight: 1,
+            ..plan(&stub)
+        };
+
+        let outcome = run_with_scope(&plan, scope, &mut Nobody).unwrap();
+
+        assert!(
+            outcome.holds() && outcome.verdict.read >= 6_000,
+            "{scope:?}"
+        );
+        stub.asked().0
+    });
+
+    assert_eq!(each - shared, 4);
+}
+
+#[test]
+fn a_sticky_open_loop_sends_batches_of_one_size_to_any_number_of_leaders() {
+    for leaders in [1, 3] {
+        let stub = Stub::of_brokers(leaders, Lie::None);
+        let plan = Plan {
+            rate: Some(12_000),
+            linger: Duration::from_millis(1),
+            length: Length::Records(360),
+            ..plan(&stub)
+        };
+
+        let outcome = run_with_scope(&plan, WindowScope::Producer, &mut Nobody).unwrap();
+
+        assert!(outcome.holds());
+        assert_eq!(outcome.batch_records, 12);
+    }
 }
