@@ -241,9 +241,13 @@ fn one_preset_renews_its_charts_its_rows_and_those_of_the_readme_alone() {
     let tree = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (page, readme) = (scratch.path("page"), scratch.path("README.md"));
     fs::create_dir(&page).expect("a new folder");
-    for name in "batch-1k fetch-3 one-in-flight partitions-scaling".split(' ') {
-        let name = format!("{name}.json");
-        fs::copy(tree.join("loadgen/results").join(&name), page.join(name)).expect("a copy");
+    for file in fs::read_dir(tree.join("loadgen/results"))
+        .expect("a folder")
+        .flatten()
+    {
+        if file.path().extension().is_some_and(|it| it == "json") {
+            fs::copy(file.path(), page.join(file.file_name())).expect("a copy");
+        }
     }
     fs::copy(tree.join("README.md"), &readme).expect("a copy");
     let before = fs::read_to_string(&readme).expect("text");

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use crate::entrants::{RELAXED, Rival};
 use crate::limits::Bounds;
-use crate::report::{Report, grouped};
+use crate::report::{Report, grouped, with_shared_cores};
 
 /// One broker's runs.
 pub struct Lane {
@@ -37,6 +38,17 @@ pub struct Spread {
 pub const RECORDS: Figure = Figure {
     name: "records/s",
     of: |it| it.main_side()?.records_per_second,
+};
+pub const PRODUCED: Figure = Figure {
+    name: "records/s produced",
+    of: |it| it.produced.as_ref()?.records_per_second,
+};
+pub const RATE_KEPT: Figure = Figure {
+    name: "share of the offered rate",
+    of: |it| {
+        it.rate_kept
+            .or_else(|| Some((PRODUCED.of)(it)? / it.rate_wanted?))
+    },
 };
 pub const MEGABYTES: Figure = Figure {
     name: "MB/s",
@@ -157,9 +169,9 @@ impl Comparison {
         Spread::of(figures.into_iter().flatten().collect())
     }
 
-    /// The first lane's figure over the rival's, round by round.
-    pub fn ratio(&self, rival: &str, figure: Figure) -> Option<Spread> {
-        let ours = self.lanes.first()?.figures(figure)?;
+    /// One lane's figure over another's, round by round.
+    pub fn ratio(&self, [own, rival]: [&str; 2], figure: Figure) -> Option<Spread> {
+        let ours = self.lane(own)?.figures(figure)?;
         let theirs = self.lane(rival)?.figures(figure)?;
         let pairs = ours.into_iter().zip(theirs);
         let ratios = pairs.filter_map(|(ours, theirs)| {
@@ -197,7 +209,8 @@ impl Comparison {
             all.dedup();
             for guarantees in all {
                 factors.insert(guarantees.replicas);
-                let _ = write!(out, "\n{}: {guarantees}", lane.name);
+                let line = format!("\n{}: {guarantees}", lane.name);
+                out.push_str(&with_shared_cores(&line, lane.rounds.iter().flatten()));
             }
         }
         if factors.len() > 1 {
@@ -220,14 +233,20 @@ impl Comparison {
             let (least, median, most) = values.short();
             let _ = writeln!(out, "  {:<14} {median:>14}  [{least} .. {most}]", lane.name);
         }
-        for rival in self.lanes.iter().skip(1) {
+        let rivals = self.lanes.iter().skip(1);
+        let mut pairs: Vec<[&str; 2]> = rivals.map(|it| [&*self.lanes[0].name, &it.name]).collect();
+        let unflushed = [RELAXED, Rival::Kafka.name()];
+        if !pairs.contains(&unflushed) {
+            pairs.push(unflushed);
+        }
+        for pair in pairs {
             if let Some(Spread {
                 least,
                 median,
                 most,
-            }) = self.ratio(&rival.name, figure)
+            }) = self.ratio(pair, figure)
             {
-                let pair = format!("{} / {}", self.lanes[0].name, rival.name);
+                let pair = pair.join(" / ");
                 let _ = writeln!(
                     out,
                     "  {pair:<29} {median:>7.2} x [{least:.2} .. {most:.2}]"
@@ -316,10 +335,10 @@ mod tests {
             lane("b", &rates([100.0, 50.0, 25.0])),
         ]);
 
-        assert_eq!(comparison.ratio("b", RECORDS), spread(4.0, 4.0, 4.0));
+        assert_eq!(comparison.ratio(["a", "b"], RECORDS), spread(4.0, 4.0, 4.0));
         assert_eq!(comparison.values("b", RECORDS), spread(25.0, 50.0, 100.0));
         assert!(comparison.summary().contains("4.00 x [4.00 .. 4.00]"));
-        assert_eq!(comparison.ratio("b", OF_FLUSHED), None);
+        assert_eq!(comparison.ratio(["a", "b"], OF_FLUSHED), None);
     }
 
     #[test]
@@ -329,7 +348,7 @@ mod tests {
             lane("b", &rates([100.0, 50.0, 50.0])),
         ]);
 
-        assert_eq!(comparison.ratio("b", RECORDS), spread(2.0, 3.0, 4.0));
+        assert_eq!(comparison.ratio(["a", "b"], RECORDS), spread(2.0, 3.0, 4.0));
         assert_eq!(comparison.values("a", RECORDS), spread(100.0, 150.0, 200.0));
     }
 
@@ -411,5 +430,15 @@ mod tests {
             assert!(said.contains("a: 3 replicas"), "{said}");
             assert_eq!(said.contains("factors differ"), other == 1, "{said}");
         }
+    }
+
+    #[test]
+    fn relaxed_topics_are_compared_with_kafkas_default_too() {
+        let lanes = [("thalweg", 1.0), (RELAXED, 6.0), ("kafka", 2.0)];
+
+        let said = compared(lanes.map(|it| lane(it.0, &[Some(it.1)])).into()).summary();
+
+        let line = said.lines().find(|it| it.contains("relaxed / kafka"));
+        assert!(line.unwrap().contains("3.00 x"), "{said}");
     }
 }

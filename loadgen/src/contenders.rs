@@ -11,9 +11,10 @@ use thalweg::load::Outcome;
 
 use crate::comparison::Lane;
 use crate::entrants::{Entrant, Entry, OWN, Rival, SelfPart};
-use crate::limits::{Marks, Measured};
+use crate::limits::{BareServer, Bounds, Marks, Measured};
 use crate::metrics::MetricsUrl;
 use crate::output::create_folder;
+use crate::perf_tools::PerfTools;
 use crate::report::Report;
 use crate::rivals::{KAFKA_VERSION, Kafka, Nodes, Seat, Thalweg};
 use crate::running::Running;
@@ -37,8 +38,8 @@ pub struct Field {
     /// NAME=HOST:PORT, any broker that speaks Kafka without TLS and runs already, anywhere (of a
     /// cluster also several addresses, with commas): topics
     /// named loadgen-* are made there and deleted after each run. If it runs on this machine:
-    /// NAME=HOST:PORT,pid=N for its CPU, memory and disk, `,data=DIR` to let that disk rest before
-    /// each run, `,metrics=URL` for a Thalweg's shards; what is not named is not reported
+    /// NAME=HOST:PORT,pid=N for its CPU, memory and disk, `,data=DIR` to let that disk rest between
+    /// runs, `,metrics=URL` for a Thalweg's shards; what is not named is not reported
     #[arg(
         long,
         value_name = "WHO",
@@ -153,8 +154,8 @@ impl Field {
     }
 
     /// Starts the brokers that do not run yet, our own side first, and warms up those that need it
-    /// with `settings`.
-    pub fn start(&self, settings: &Settings) -> Result<Vec<Contender>, String> {
+    /// with each of `loads` for an equal time.
+    pub fn start(&self, loads: &[Settings]) -> Result<Vec<Contender>, String> {
         self.check()?;
         let mut contenders = Vec::new();
         for entrant in self.entrants()? {
@@ -165,15 +166,17 @@ impl Field {
         }
         for contender in contenders.iter_mut().filter(|it| !it.is_warm) {
             eprintln!("warming {} for {} s", contender.name, self.kafka_warm_up);
-            let seconds = Some(self.kafka_warm_up);
-            let settings = Settings {
-                seconds,
-                records: None,
-                rate: None,
-                ..settings.clone()
-            };
-            contender.measure("warm", &settings, &KillPlan::default())?;
+            for load in loads {
+                let settings = Settings {
+                    seconds: Some(self.kafka_warm_up / loads.len() as f64),
+                    records: None,
+                    rate: None,
+                    ..load.clone()
+                };
+                contender.measure("warm", &settings, &KillPlan::default())?;
+            }
         }
+        contenders.iter().for_each(|it| it.settle(0));
         Ok(contenders)
     }
 
@@ -194,9 +197,38 @@ impl Field {
         match &self.data_dir {
             Some(folder) if !self.no_limits => {
                 eprintln!("measuring the machine");
-                Measured::now(folder, seconds_each)
+                Measured::now(folder, seconds_each).inspect(|_| settle(folder, 0))
             }
             Some(_) | None => Ok(Measured::default()),
+        }
+    }
+
+    /// Measures the machine again after the runs, and relates them to its limits.
+    pub fn measure_after<'a>(
+        &self,
+        before: Measured,
+        seconds_each: f64,
+        contenders: impl IntoIterator<Item = &'a mut Contender>,
+    ) -> Result<Bounds, String> {
+        let machine = Bounds::of(before, self.measure(seconds_each)?);
+        for contender in contenders {
+            contender.hold_against(machine.marks);
+        }
+        Ok(machine)
+    }
+
+    /// Measures the bare servers, if `preset` is the load that they take and limits are wanted.
+    pub fn bare_servers(
+        &self,
+        preset: &str,
+        settings: &Settings,
+    ) -> Result<Vec<BareServer>, String> {
+        match &self.data_dir {
+            Some(folder) if !self.no_limits && preset == BareServer::PRESET => {
+                BareServer::measure_both(folder, settings.seconds)
+                    .map_err(|error| format!("measuring in {}: {error}", folder.display()))
+            }
+            Some(_) | None => Ok(Vec::new()),
         }
     }
 
@@ -217,6 +249,7 @@ impl Field {
                 _ => "more-cores",
             };
             self.thalweg(name, Some(*cores), Rival::Thalweg)
+                .inspect(|it| it.settle(0))
         };
         cores.iter().map(one).collect()
     }
@@ -349,7 +382,7 @@ impl Contender {
 
     /// Holds its runs against what the machine can do. Not those of a broker that another machine,
     /// or another disk, limits.
-    pub fn hold_against(&mut self, marks: Marks) {
+    fn hold_against(&mut self, marks: Marks) {
         if self.is_measured {
             for (report, _) in self.rounds.iter_mut().flatten() {
                 *report = report.clone().against(marks);
@@ -366,7 +399,31 @@ impl Contender {
         }
     }
 
-    /// Measured on a disk that rests.
+    /// Runs Apache's performance tools in place of our client, and returns their output too.
+    pub fn run_tools(&self, tools: &PerfTools) -> Result<(Report, String), String> {
+        let ran = tools.run(self.address);
+        self.settle(u64::MAX);
+        let (report, output) = ran.map_err(|error| format!("{}: {error}", self.name))?;
+        let report = Report {
+            broker_name: self.name.clone(),
+            shared_cores: self.local.shared_cores(),
+            ..report
+        };
+        Ok((report, output))
+    }
+
+    /// The runs that could be made so far.
+    pub fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.rounds.iter().flatten().map(|it| &it.0)
+    }
+
+    fn settle(&self, deleted_bytes: u64) {
+        if let Some(data) = &self.local.data {
+            settle(data, deleted_bytes);
+        }
+    }
+
+    /// Makes one run, and leaves the disk idle for the next.
     fn measure(
         &mut self,
         name: &str,
@@ -376,9 +433,7 @@ impl Contender {
         if let Some(nodes) = &mut self.started {
             nodes.await_ready()?;
         }
-        if let Some(data) = &self.local.data {
-            settle(data);
-        }
+        let scope = settings.scope_in_comparison();
         let _pinned = pin(settings.pin.as_deref())?;
         let fail = |error: String| format!("{}: {error}", self.name);
         let settings = match self.started {
@@ -390,7 +445,8 @@ impl Contender {
         };
         let settings = settings.map_err(fail)?.at_its_load(|probe| {
             let plan = probe.plan(self.address, &fresh_topic("probe"));
-            let (report, _) = runs::measure("probe", &self.name, &plan, Local::default())?;
+            let watch = Watch::new(Local::default(), None);
+            let (report, _) = runs::measure_with("probe", &self.name, &plan, scope, watch)?;
             report.produced_rate()
         });
         let plan = settings
@@ -399,10 +455,13 @@ impl Contender {
         let nodes = self.started.as_mut();
         let strikes = nodes.and_then(|it| Strikes::new(kills, it, &mut self.turn));
         let watch = Watch::new(self.local.clone(), strikes);
-        let measured = runs::measure_with(name, &self.name, &plan, watch);
+        let measured = runs::measure_with(name, &self.name, &plan, scope, watch);
         if let Some(nodes) = &self.started {
             self.local.pids = nodes.pids();
         }
+        self.settle(measured.as_ref().map_or(u64::MAX, |(_, outcome)| {
+            outcome.verdict.read * outcome.batch_bytes.0 / u64::from(outcome.batch_records)
+        }));
         measured.map_err(|error| format!("{}: {error}", self.name))
     }
 }

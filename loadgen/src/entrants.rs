@@ -7,6 +7,8 @@ use crate::settings::parse_address;
 
 /// The name of the own side.
 pub const OWN: &str = "thalweg";
+/// The name of the own side with relaxed topics.
+pub const RELAXED: &str = "thalweg-relaxed";
 
 /// A broker that we know how to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +38,7 @@ impl Rival {
             Self::KafkaFlushed => "kafka-flushed",
             Self::ThalwegNode => "thalweg-node",
             Self::ThalwegPorts => "thalweg-ports",
-            Self::ThalwegRelaxed => "thalweg-relaxed",
+            Self::ThalwegRelaxed => RELAXED,
         }
     }
 }

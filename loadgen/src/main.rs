@@ -13,6 +13,7 @@ mod metrics;
 mod numbers;
 mod output;
 mod pace;
+mod perf_tools;
 mod plot;
 #[cfg(feature = "pull-the-plug")]
 mod plug;
@@ -26,6 +27,7 @@ mod runs;
 mod scale;
 mod settings;
 mod settle;
+mod setup;
 mod smoke;
 mod strikes;
 mod sweep;

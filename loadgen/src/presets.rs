@@ -353,6 +353,8 @@ pub const PRESETS: &[Preset] = &[
 
 #[cfg(test)]
 mod tests {
+    use thalweg::load::WindowScope;
+
     use super::*;
 
     #[test]
@@ -374,6 +376,26 @@ mod tests {
             assert!(
                 PRESETS.iter().any(|it| it.scenario == scenario),
                 "scenario {scenario}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_comparison_divides_the_window_of_every_preset_but_not_that_of_the_flag() {
+        for preset in PRESETS {
+            let scopes = [None, Some(5)].map(|in_flight| {
+                let flags = Settings {
+                    in_flight,
+                    ..Settings::default()
+                };
+                flags.or(preset.settings(false)).scope_in_comparison()
+            });
+
+            assert_eq!(
+                scopes,
+                [WindowScope::Producer, WindowScope::Leader],
+                "{}",
+                preset.name
             );
         }
     }

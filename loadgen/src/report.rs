@@ -82,6 +82,9 @@ pub struct Report {
     /// Replicas, acks and durability. Reports of earlier versions lack them.
     #[serde(default)]
     pub guarantees: Option<Guarantees>,
+    /// Says that the brokers of a cluster ran on this machine, if they did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_cores: Option<String>,
     pub seconds: f64,
     pub batch_records: u32,
     pub batch_bytes: u64,
@@ -138,6 +141,7 @@ impl Report {
             broker_name: broker_name.to_string(),
             round: 0,
             guarantees: outcome.guarantees.clone(),
+            shared_cores: None,
             seconds,
             batch_records: outcome.batch_records,
             batch_bytes: outcome.batch_bytes.0,
@@ -267,6 +271,9 @@ impl Report {
 
 impl Report {
     fn write_guarantees(&self, out: &mut String) {
+        if let Some(note) = &self.shared_cores {
+            let _ = writeln!(out, "  cluster        {note}");
+        }
         let Some(guarantees) = &self.guarantees else {
             return;
         };
@@ -283,6 +290,18 @@ impl Report {
             let wanted = grouped(wanted);
             let _ = writeln!(out, "  of the rate    {share:.1} % of {wanted} records/s");
         }
+    }
+}
+
+/// Returns `caption`, with the note on shared cores if one of the runs has it.
+pub fn with_shared_cores<'a>(
+    caption: &str,
+    reports: impl IntoIterator<Item = &'a Report>,
+) -> String {
+    match reports.into_iter().find_map(|it| it.shared_cores.as_ref()) {
+        Some(note) if caption.is_empty() => note.clone(),
+        Some(note) => format!("{caption}; {note}"),
+        None => caption.to_owned(),
     }
 }
 

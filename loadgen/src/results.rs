@@ -5,6 +5,8 @@
 
 mod page;
 mod scaling;
+mod sweep;
+mod tools;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,13 +17,15 @@ use thalweg::load::Outcome;
 
 use crate::comparison::Comparison;
 use crate::contenders::{Contender, Field};
-use crate::entrants::{Entrant, OWN};
-use crate::limits::Bounds;
+use crate::entrants::{Entrant, OWN, RELAXED};
+use crate::numbers::parse_rate;
 use crate::output::{Output, check_writable, create_folder};
+use crate::perf_tools::APACHE_TOOLS;
 use crate::presets::Preset;
 use crate::report::Report;
 use crate::runs::{self, origin};
 use crate::settings::{Kind, Settings};
+use crate::sweep::RATES;
 use crate::versus::in_turn;
 
 /// For each of the cells of a measurement of the device, before every preset, and
@@ -36,8 +40,9 @@ pub const WARM_UP_SECONDS: f64 = 1.0;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Party {
     Everybody,
-    /// Where flushing is not in question, or would take too long.
-    Unflushed,
+    /// Each broker with its default durability: where that does not matter, or all would take too
+    /// long.
+    Defaults,
     /// Where no other broker can follow.
     Alone,
 }
@@ -48,23 +53,23 @@ const PROGRAMME: [(&str, Party); 24] = [
     ("two-million-3", Party::Everybody),
     ("batch-16k", Party::Everybody),
     ("batch-1k", Party::Everybody),
-    ("fetch-1", Party::Unflushed),
-    ("fetch-3", Party::Unflushed),
+    ("fetch-1", Party::Defaults),
+    ("fetch-3", Party::Defaults),
     ("one-in-flight", Party::Everybody),
     ("end-to-end", Party::Everybody),
     ("open-50k", Party::Everybody),
     ("open-50k-batched", Party::Everybody),
-    ("bulk", Party::Unflushed),
-    ("both", Party::Unflushed),
-    ("groups", Party::Unflushed),
-    ("backlog", Party::Unflushed),
+    ("bulk", Party::Defaults),
+    ("both", Party::Defaults),
+    ("groups", Party::Defaults),
+    ("backlog", Party::Defaults),
     ("small-batches", Party::Everybody),
     ("unbatched-1", Party::Everybody),
     ("unbatched", Party::Everybody),
     ("unbatched-4k", Party::Everybody),
-    ("connections-1k", Party::Unflushed),
-    ("connections-10k", Party::Unflushed),
-    ("soak", Party::Unflushed),
+    ("connections-1k", Party::Defaults),
+    ("connections-10k", Party::Defaults),
+    ("soak", Party::Defaults),
     ("topics-8k", Party::Alone),
     ("partitions-140k", Party::Alone),
     ("linkedin-peak", Party::Alone),
@@ -73,6 +78,8 @@ const PROGRAMME: [(&str, Party); 24] = [
 const CORES: &str = "cores";
 /// The chart of partitions, and its figures.
 const SCALING: &str = "partitions-scaling";
+/// The chart of latency by offered rate, and its figures.
+const SWEEP: &str = "latency-sweep";
 
 /// How a preset is made smaller than it is meant to be.
 struct Smaller {
@@ -124,7 +131,8 @@ pub struct ResultsArguments {
     #[arg(long, default_value = "loadgen/results")]
     pub out: PathBuf,
     /// Only these presets; all others stay as they are. The chart of partitions is
-    /// `partitions-scaling`
+    /// `partitions-scaling`, that of `loadgen sweep` is `latency-sweep`, and `apache-tools` has
+    /// Apache's performance tools as the client
     #[arg(long, value_delimiter = ',')]
     pub presets: Vec<String>,
     /// Run nothing: write the page anew from the JSON that is there
@@ -149,6 +157,12 @@ pub struct ResultsArguments {
         default_value = "1,10,100,1000,4000,10000,70000,140000"
     )]
     pub steps: Vec<u32>,
+    /// The offered rates of `latency-sweep`, in records per second
+    #[arg(long, value_parser = parse_rate, value_delimiter = ',', default_value = RATES)]
+    pub rates: Vec<u64>,
+    /// How often each broker runs at each of those rates; as --repeats if not given
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub sweep_repeats: Option<u16>,
     /// The presets' small sizes, to try the command itself
     #[arg(long)]
     pub smoke: bool,
@@ -175,9 +189,9 @@ impl ResultsArguments {
             fs::metadata(readme).map_err(|e| format!("--readme: {}: {e}", readme.display()))?;
             check_writable("--readme", Some(readme))?;
         }
-        let mut contenders = self.field.start(&self.settings("two-million")?)?;
+        let mut contenders = self.field.start(&self.warm_up_loads()?)?;
         // Those that take part in everything come first.
-        contenders.sort_by_key(|it| !Party::Unflushed.has(&it.name));
+        contenders.sort_by_key(|it| !Party::Defaults.has(&it.name));
         let mut troubles = 0;
         for (name, party) in PROGRAMME {
             if self.presets.is_empty() || self.presets.iter().any(|it| it == name) {
@@ -187,23 +201,21 @@ impl ResultsArguments {
         if self.presets.is_empty() || self.presets.iter().any(|it| it == SCALING) {
             troubles += self.scaling(&mut contenders)?;
         }
-        drop(contenders);
-        // That they could not even begin must not cost the others their page.
-        let cores = if self.wants_cores()? {
-            self.cores()
-        } else {
-            Ok(0)
-        };
+        // An error in these must not cost the presets their page.
+        let extras = self.extras(contenders);
         self.write_page()?;
         eprintln!("{:.0} s in all", begun.elapsed().as_secs_f64());
-        match troubles + cores? {
+        match troubles + extras? {
             0 => Ok(()),
             count => Err(format!("{count} runs came to nothing; the page says which")),
         }
     }
 
     fn check(&self) -> Result<(), String> {
-        let own = PROGRAMME.iter().map(|it| it.0).chain([CORES, SCALING]);
+        let own = PROGRAMME
+            .iter()
+            .map(|it| it.0)
+            .chain([CORES, SCALING, SWEEP, APACHE_TOOLS]);
         let own: Vec<&str> = own.collect();
         let mut wanted = self.presets.iter();
         if let Some(other) = wanted.find(|it| !own.contains(&it.as_str())) {
@@ -221,11 +233,27 @@ impl ResultsArguments {
         }
     }
 
-    /// Thalwegs that run already have the cores that they have.
-    fn wants_cores(&self) -> Result<bool, String> {
+    /// Runs what is not in `PROGRAMME`, and returns how many runs do not hold.
+    fn extras(&self, mut contenders: Vec<Contender>) -> Result<usize, String> {
+        let mut troubles = 0;
+        if self.wants_extra(SWEEP)? {
+            troubles += self.sweep(&mut contenders)?;
+        }
+        if self.wants_extra(APACHE_TOOLS)? {
+            self.apache_tools(&contenders)?;
+        }
+        drop(contenders);
+        if self.wants_extra(CORES)? {
+            troubles += self.cores()?;
+        }
+        Ok(troubles)
+    }
+
+    /// With a broker that runs already, an extra is run only if it is named.
+    fn wants_extra(&self, name: &str) -> Result<bool, String> {
         let is_started = |it: &Entrant| matches!(it, Entrant::Started(_));
         let starts_all = self.field.entrants()?.iter().all(is_started);
-        let is_named = self.presets.iter().any(|it| it == CORES);
+        let is_named = self.presets.iter().any(|it| it == name);
         Ok(is_named || (self.presets.is_empty() && starts_all))
     }
 
@@ -241,13 +269,27 @@ impl ResultsArguments {
         write_text(readme, &page::renew(&before, &self.out)?)
     }
 
-    fn settings(&self, name: &str) -> Result<Settings, String> {
-        let preset = Preset::named(name)?.settings(self.smoke);
-        let short = Settings {
+    /// Large requests alone are too few for a JVM to compile the paths of Produce and Fetch.
+    fn warm_up_loads(&self) -> Result<[Settings; 2], String> {
+        let replicas = Settings {
+            replicas: self.settings.replicas,
+            ..Settings::default()
+        };
+        let small = replicas.or(Preset::named("end-to-end")?.settings(self.smoke));
+        Ok([small, self.settings("two-million")?])
+    }
+
+    fn durations(&self) -> Settings {
+        Settings {
             seconds: Some(self.seconds),
             warm_up: Some(self.warm_up),
             ..Settings::default()
-        };
+        }
+    }
+
+    fn settings(&self, name: &str) -> Result<Settings, String> {
+        let preset = Preset::named(name)?.settings(self.smoke);
+        let short = self.durations();
         let settings = match (self.smoke, smaller(name)) {
             (true, _) => preset,
             (false, Some(smaller)) => (smaller.how)(short.or(preset)),
@@ -287,10 +329,10 @@ impl ResultsArguments {
             }
             Ok(())
         })?;
-        let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
-        for contender in &mut some {
-            contender.hold_against(machine.marks);
-        }
+        let bare_servers = self.field.bare_servers(name, &settings)?;
+        let measured = some.iter_mut().map(|it| &mut **it);
+        let mut machine = self.field.measure_after(before, SECONDS_EACH, measured)?;
+        machine.bare_servers = bare_servers;
         let lanes = some.iter().map(|it| it.lane()).collect();
         let comparison = Comparison::new(lanes, machine.clone());
         let rounds = some.iter_mut().map(|it| std::mem::take(&mut it.rounds));
@@ -333,6 +375,26 @@ impl ResultsArguments {
         )
     }
 
+    /// Writes NAME.json for runs that are not related to the machine's limits.
+    fn write_reports(
+        &self,
+        name: &str,
+        settings: &Settings,
+        contenders: &[Contender],
+        reports: &[Report],
+    ) -> Result<(), String> {
+        let session = runs::Session {
+            kafka_version: contenders.iter().find_map(|it| it.version.as_deref()),
+            settings,
+            reports,
+            outcomes: &[],
+            machine: None,
+            points: &[],
+            troubles: &[],
+        };
+        self.write_figures(name, &session)
+    }
+
     /// NAME.json. What happened ten times a second is in the chart.
     fn write_figures(&self, name: &str, session: &runs::Session<'_>) -> Result<(), String> {
         let reports: Vec<Report> = session
@@ -361,7 +423,7 @@ impl Party {
     fn has(self, name: &str) -> bool {
         match self {
             Self::Everybody => true,
-            Self::Unflushed => name != "kafka-flushed",
+            Self::Defaults => name != "kafka-flushed" && name != RELAXED,
             Self::Alone => name == OWN,
         }
     }

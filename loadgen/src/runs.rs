@@ -15,7 +15,7 @@ use serde::Serialize;
 use thalweg::base::ByteCount;
 use thalweg::load::admin::Admin;
 use thalweg::load::in_turn::first_answer;
-use thalweg::load::{Latencies, Outcome, Plan, run};
+use thalweg::load::{Latencies, Outcome, Plan, WindowScope, run_with_scope};
 
 use crate::failure::Failure;
 use crate::limits::{Bounds, Marks, Measured};
@@ -250,7 +250,13 @@ pub fn measure(
     plan: &Plan,
     local: Local,
 ) -> Result<(Report, Outcome), String> {
-    measure_with(name, broker, plan, Watch::new(local, None))
+    measure_with(
+        name,
+        broker,
+        plan,
+        WindowScope::Leader,
+        Watch::new(local, None),
+    )
 }
 
 /// The same, where brokers may be killed meanwhile.
@@ -258,16 +264,20 @@ pub fn measure_with(
     name: &str,
     broker: &str,
     plan: &Plan,
+    scope: WindowScope,
     mut watch: Watch<'_>,
 ) -> Result<(Report, Outcome), String> {
-    let outcome = run(plan, &mut watch).map_err(|error| error.to_string())?;
+    let outcome = run_with_scope(plan, scope, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {
         let why = "no record came through in the measured time: measure for longer (--seconds), or \
                    send more";
         return Err(why.to_string());
     }
-    let samples = watch.finish();
-    Ok((Report::new(name, broker, &outcome, samples), outcome))
+    let report = Report {
+        shared_cores: watch.shared_cores(),
+        ..Report::new(name, broker, &outcome, watch.finish())
+    };
+    Ok((report, outcome))
 }
 
 /// One preset against a broker that runs; of those that compare brokers with several cores and with

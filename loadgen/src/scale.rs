@@ -5,14 +5,14 @@ use std::fmt::Write;
 use clap::Args;
 use serde::Serialize;
 
-use crate::contenders::{Contender, Field};
+use crate::contenders::Contender;
 use crate::entrants::OWN;
-use crate::limits::Bounds;
 use crate::output::Output;
 use crate::plot::{Curve, draw_scaling};
 use crate::presets::Preset;
-use crate::report::grouped;
+use crate::report::{Report, grouped};
 use crate::settings::Settings;
+use crate::setup::Setup;
 use crate::versus::{SECONDS_EACH, finish};
 
 /// The preset whose shape every step has.
@@ -34,47 +34,37 @@ pub struct ScaleArguments {
     #[arg(long)]
     smoke: bool,
     #[command(flatten)]
-    field: Field,
-    #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    output: Output,
+    setup: Setup,
 }
 
 impl ScaleArguments {
     pub fn run(mut self) -> Result<(), String> {
-        self.field.replicate(&mut self.settings);
-        let shape = Preset::named(SHAPE)?.settings(self.smoke);
-        let base = self.settings.clone().or(shape);
-        self.settings.check_flags(&base)?;
-        self.field.check()?;
-        self.field.create_data_dir()?;
-        self.output.check()?;
-        let before = self.field.measure(SECONDS_EACH)?;
-        let mut contenders = self.field.start(&Settings {
+        let base = self
+            .setup
+            .prepare(Preset::named(SHAPE)?.settings(self.smoke))?;
+        let Setup { field, output, .. } = &self.setup;
+        let before = field.measure(SECONDS_EACH)?;
+        let mut contenders = field.start(&[Settings {
             partitions: Some(10),
             ..base.clone()
-        })?;
+        }])?;
         let race = Race {
             steps: &self.steps,
             rivals_up_to: self.rivals_up_to,
             base: &base,
         };
-        let curves = race.run(&mut contenders, &self.output)?;
-        let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
-        for contender in &mut contenders {
-            contender.hold_against(machine.marks);
-        }
-        self.output.show(&describe(&curves));
-        let runs = || contenders.iter().flat_map(|it| it.rounds.iter().flatten());
-        let holds = runs().all(|it| it.0.holds());
+        let curves = race.run(&mut contenders, output)?;
+        let machine = field.measure_after(before, SECONDS_EACH, &mut contenders)?;
+        output.show(&describe(&curves));
+        let reports = || contenders.iter().flat_map(Contender::reports);
+        let holds = reports().all(Report::holds);
         let points = Point::of(&curves);
-        if let Some(file) = self.output.plot.as_ref().filter(|_| holds) {
-            draw_scaling(file, self.output.formats(), curves)?;
+        if let Some(file) = output.plot.as_ref().filter(|_| holds) {
+            draw_scaling(file, output.formats(), curves, reports())?;
         }
         let output = Output {
             plot: None,
-            ..self.output.clone()
+            ..output.clone()
         };
         finish(&contenders, &base, &machine, &points, &output)
     }

@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use thalweg::base::ByteCount;
 use thalweg::load::admin::Admin;
-use thalweg::load::{Keys, Length, Plan, Workload};
+use thalweg::load::{Keys, Length, Plan, WindowScope, Workload};
 
 use crate::numbers::{
     acks_in_toml, count_in_toml, parse_acks, parse_count, parse_milliseconds, parse_rate,
@@ -114,9 +114,14 @@ pub struct Settings {
     #[arg(long, value_delimiter = ',')]
     pub pin: Option<Vec<usize>>,
     /// Requests in flight on each connection. Not with a rate: there a request is sent when its
-    /// records are due
+    /// records are due. If not given, a comparison divides the preset's among the connections of a
+    /// producer
     #[arg(long)]
     pub in_flight: Option<u32>,
+    /// `in_flight` comes from a preset, which chose it for one leader.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub is_preset_in_flight: bool,
     /// all (or -1) or 1: with 0 it would be unknown what was stored
     #[arg(long, allow_hyphen_values = true, value_parser = parse_acks)]
     #[serde(deserialize_with = "acks_in_toml")]
@@ -204,6 +209,9 @@ impl Settings {
             idle: self.idle.or(other.idle),
             pin: self.pin.or(other.pin),
             in_flight: self.in_flight.or(other.in_flight),
+            is_preset_in_flight: self
+                .in_flight
+                .map_or(other.is_preset_in_flight, |_| self.is_preset_in_flight),
             acks: self.acks.or(other.acks.filter(|_| self.replicas.is_none())),
             is_preset_acks: self
                 .acks
@@ -245,6 +253,14 @@ impl Settings {
             _ => return Ok(()),
         };
         Err(why.to_string())
+    }
+
+    /// A comparison gives all brokers the same load, unless `--in-flight` sets each connection's.
+    pub fn scope_in_comparison(&self) -> WindowScope {
+        match self.is_preset_in_flight {
+            true => WindowScope::Producer,
+            false => WindowScope::Leader,
+        }
     }
 
     pub fn from_file(file: &Path) -> Result<Self, String> {

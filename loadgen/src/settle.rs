@@ -23,8 +23,12 @@ const LOOKS_MAX: u32 = 120;
 /// A disk at rest does no more than this within a look: an idle system's own notes.
 const QUIET_BYTES: u64 = 2 << 20;
 
-/// Waits until the disk under `data` rests, for a minute at the most.
-pub fn settle(data: &Path) {
+/// A topic up to this size is deleted too quickly to disturb the next run.
+const SMALL_TOPIC_BYTES: u64 = 64 << 20;
+
+/// Waits until the disk under `data` is idle, for a minute at the most. `deleted_bytes` is the size
+/// of the topics that were just deleted there: a broker may remove their files a second later.
+pub fn settle(data: &Path, deleted_bytes: u64) {
     // Without the tool the runs are only noisier.
     let _ = Command::new("sync").arg("-f").arg(data).status();
     let looks = std::iter::from_fn(|| {
@@ -32,15 +36,19 @@ pub fn settle(data: &Path) {
         thread::sleep(LOOK);
         Some(DiskSample::under(data)?.work_since(before))
     });
-    wait_for_quiet(looks);
+    wait_for_quiet(looks, deleted_bytes);
 }
 
 /// Takes looks, each the bytes that the disk had to do with, until enough in a row are quiet.
-fn wait_for_quiet(looks: impl Iterator<Item = u64>) {
+fn wait_for_quiet(looks: impl Iterator<Item = u64>, deleted_bytes: u64) {
+    let needed = match deleted_bytes {
+        0..=SMALL_TOPIC_BYTES => 1,
+        _ => QUIET_LOOKS,
+    };
     let mut quiet = 0;
     for bytes in looks.take(LOOKS_MAX as usize) {
         quiet = if bytes <= QUIET_BYTES { quiet + 1 } else { 0 };
-        if quiet == QUIET_LOOKS {
+        if quiet == needed {
             break;
         }
     }
@@ -55,7 +63,7 @@ mod tests {
         let mut taken = 0;
         let after = std::iter::repeat(then);
         let looks = busy.iter().copied().chain(after).inspect(|_| taken += 1);
-        wait_for_quiet(looks);
+        wait_for_quiet(looks, u64::MAX);
         taken
     }
 
@@ -68,5 +76,14 @@ mod tests {
     #[test]
     fn a_disk_that_never_rests_is_not_waited_for_for_ever() {
         assert_eq!(looks_taken(&[], 64 << 20), LOOKS_MAX);
+    }
+
+    #[test]
+    fn one_quiet_look_is_enough_after_a_small_topic() {
+        let mut looks = [64 << 20, 0, 7].into_iter();
+
+        wait_for_quiet(&mut looks, SMALL_TOPIC_BYTES);
+
+        assert_eq!(looks.next(), Some(7));
     }
 }

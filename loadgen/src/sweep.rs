@@ -4,25 +4,28 @@
 //! A batch fills for the same time at every rate and for every broker, and that time is part of
 //! the latency.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::Args;
+use thalweg::load::Durability;
 
 use crate::comparison::Spread;
-use crate::contenders::{Contender, Field};
-use crate::limits::Bounds;
+use crate::contenders::Contender;
 use crate::numbers::parse_rate;
 use crate::output::Output;
 use crate::plot::draw_sweep;
 use crate::presets::Preset;
-use crate::report::{Percentiles, Report, grouped};
+use crate::report::{Percentiles, Report, grouped, with_shared_cores};
 use crate::settings::Settings;
+use crate::setup::Setup;
 use crate::versus::{SECONDS_EACH, finish, in_turn};
 
 /// The preset that gives all other settings.
 const PRESET: &str = "open-50k";
+pub const RATES: &str = "10k,30k,100k,300k,1m,2m,3m,5m,10m,20m";
 /// A broker that takes less than this share of the offered rate is saturated.
-const RATE_KEPT_MIN: f64 = 0.95;
+pub const RATE_KEPT_MIN: f64 = 0.95;
 /// The names of `Step::latencies_us`.
 pub const PERCENTILES: [&str; 3] = ["p50", "p99", "p99.9"];
 
@@ -34,24 +37,24 @@ pub struct SweepArguments {
         long,
         value_parser = parse_rate,
         value_delimiter = ',',
-        default_value = "10k,30k,100k,300k,1m,2m,3m,5m,10m,20m"
+        default_value = RATES
     )]
     rates: Vec<u64>,
     /// How often each broker runs at each rate; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     repeats: u16,
     #[command(flatten)]
-    field: Field,
-    #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    output: Output,
+    setup: Setup,
 }
 
 /// One broker's results, by rising rate.
 #[derive(Debug, Default, PartialEq)]
 pub struct LatencyCurve {
     pub broker: String,
+    /// Kafka's version, if it was started here.
+    pub version: Option<String>,
+    /// As the broker describes its topics.
+    pub durability: Durability,
     pub steps: Vec<Step>,
     /// Why the broker was not run at higher rates.
     end: Option<String>,
@@ -63,77 +66,98 @@ pub struct Step {
     pub latencies_us: [Spread; 3],
 }
 
+/// The runs of a sweep.
+pub struct Sweep<'a> {
+    pub rates: &'a [u64],
+    pub repeats: usize,
+    /// All settings but the rate.
+    pub base: &'a Settings,
+}
+
 impl SweepArguments {
     pub fn run(mut self) -> Result<(), String> {
-        if self.settings.rate.is_some() || self.settings.load.is_some() {
+        if self.setup.settings.rate.is_some() || self.setup.settings.load.is_some() {
             return Err("a sweep takes --rates, not --rate or --load".to_owned());
         }
-        self.rates.sort_unstable();
-        self.rates.dedup();
-        self.field.replicate(&mut self.settings);
-        let preset = Preset::named(PRESET)?.settings(false);
-        let base = self.settings.clone().or(Settings {
+        let base = self.setup.prepare(Sweep::defaults()?)?;
+        let Setup {
+            field,
+            settings,
+            mut output,
+        } = self.setup;
+        let before = field.measure(SECONDS_EACH)?;
+        // The preset's small batches make enough requests for a JVM to compile their path.
+        let mut contenders = field.start(&[settings.or(Preset::named(PRESET)?.settings(false))])?;
+        let sweep = Sweep {
+            rates: &self.rates,
+            repeats: self.repeats.into(),
+            base: &base,
+        };
+        let curves = sweep.run(&mut contenders, &output)?;
+        let machine = field.measure_after(before, SECONDS_EACH, &mut contenders)?;
+        let caption = sweep.caption(&contenders);
+        let mut summary = format!("\n{caption}{}", describe(&curves));
+        machine.write(&mut summary);
+        output.show(&summary);
+        let plot = output.plot.take();
+        finish(&contenders, &base, &machine, &[], &output)?;
+        plot.map_or(Ok(()), |name| {
+            draw_sweep(&name, output.formats(), &curves, caption)
+        })
+    }
+}
+
+impl Sweep<'_> {
+    pub fn defaults() -> Result<Settings, String> {
+        Ok(Settings {
             linger_ms: Some(1.0),
             batch_bytes: Some(512 << 10),
             warm_up: Some(1.0),
             seconds: Some(4.0),
-            ..preset.clone()
-        });
-        self.settings.check_flags(&base)?;
-        self.field.check()?;
-        self.field.create_data_dir()?;
-        self.output.check()?;
-        let before = self.field.measure(SECONDS_EACH)?;
-        // The preset's small batches make enough requests for a JVM to compile their path.
-        let mut contenders = self.field.start(&self.settings.clone().or(preset))?;
-        let curves = self.sweep(&mut contenders, &base)?;
-        let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
-        for contender in &mut contenders {
-            contender.hold_against(machine.marks);
-        }
-        let mut summary = describe(&curves);
-        machine.write(&mut summary);
-        self.output.show(&summary);
-        let plot = self.output.plot.take();
-        finish(&contenders, &base, &machine, &[], &self.output)?;
-        let about = format!(
-            "open loop, including up to {} ms in which a batch fills; median of {} runs; a line \
-             ends at the highest rate that was kept",
-            base.linger_ms.unwrap_or_default(),
-            self.repeats
-        );
-        plot.map_or(Ok(()), |name| {
-            draw_sweep(&name, self.output.formats(), &curves, about)
+            ..Preset::named(PRESET)?.settings(false)
         })
     }
 
-    fn sweep(
+    /// Two lines that say what was measured.
+    pub fn caption(&self, contenders: &[Contender]) -> String {
+        let runs = match self.repeats {
+            1 => "one run".to_owned(),
+            count => format!("the median of {count} runs"),
+        };
+        let caption = format!(
+            "Open loop; latency until the acknowledgement, including up to {} ms in which a batch \
+             fills\nEach point is {runs}; a line ends at the highest rate that was kept",
+            self.base.linger_ms.unwrap_or_default(),
+        );
+        with_shared_cores(&caption, contenders.iter().flat_map(Contender::reports))
+    }
+
+    pub fn run(
         &self,
         contenders: &mut [Contender],
-        base: &Settings,
+        output: &Output,
     ) -> Result<Vec<LatencyCurve>, String> {
         let mut curves: Vec<_> = contenders
             .iter()
-            .map(|it| LatencyCurve::new(&it.name))
+            .map(|it| LatencyCurve {
+                version: it.version.clone(),
+                ..LatencyCurve::new(&it.name)
+            })
             .collect();
-        for rate in self.rates.iter().copied() {
+        for rate in BTreeSet::from_iter(self.rates.iter().copied()) {
             let settings = Settings {
                 rate: Some(rate),
-                ..base.clone()
+                ..self.base.clone()
             };
             let all = contenders.iter_mut().zip(&mut curves);
             let running = all.filter(|(_, curve)| curve.end.is_none());
             let mut running: Vec<_> = running.map(|(it, curve)| (it, curve, Vec::new())).collect();
-            in_turn(
-                self.repeats.into(),
-                &mut running,
-                |_, (contender, _, reports)| {
-                    let report = contender.run(&format!("rate-{rate}"), &settings)?;
-                    self.output.show(&report.table());
-                    reports.push(report.clone());
-                    Ok(())
-                },
-            )?;
+            in_turn(self.repeats, &mut running, |_, (contender, _, reports)| {
+                let report = contender.run(&format!("rate-{rate}"), &settings)?;
+                output.show(&report.table());
+                reports.push(report.clone());
+                Ok(())
+            })?;
             for (_, curve, reports) in running {
                 curve.add(rate, &reports);
             }
@@ -152,6 +176,9 @@ impl LatencyCurve {
 
     /// Adds the runs at one rate. Beyond saturation, latency only measures the length of the run.
     fn add(&mut self, rate: u64, reports: &[Report]) {
+        if let Some(guarantees) = reports.iter().find_map(|it| it.guarantees.as_ref()) {
+            self.durability = guarantees.durability;
+        }
         let spread = |of: &dyn Fn(&Report) -> Option<f64>| {
             Spread::of(reports.iter().map(of).collect::<Option<_>>()?)
         };
@@ -176,7 +203,7 @@ impl LatencyCurve {
     }
 }
 
-fn describe(curves: &[LatencyCurve]) -> String {
+pub fn describe(curves: &[LatencyCurve]) -> String {
     let mut out = "\nlatency in ms: median of all runs; in brackets least and most\n".to_owned();
     for curve in curves {
         let _ = writeln!(out, "{}", curve.broker);

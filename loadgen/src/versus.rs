@@ -10,7 +10,7 @@ use clap::Args;
 use thalweg::load::Outcome;
 
 use crate::comparison::Comparison;
-use crate::contenders::{Contender, Field};
+use crate::contenders::Contender;
 use crate::limits::Bounds;
 use crate::output::{Output, check_writable};
 use crate::presets::Preset;
@@ -19,6 +19,7 @@ use crate::results::{ResultsArguments, SECONDS, WARM_UP_SECONDS};
 use crate::runs::{Session, origin, write};
 use crate::scale::Point;
 use crate::settings::Settings;
+use crate::setup::Setup;
 
 /// For each of the cells of a measurement of the device.
 pub const SECONDS_EACH: f64 = 0.3;
@@ -45,22 +46,13 @@ pub struct VersusArguments {
     #[arg(long, value_name = "FILE", requires = "out")]
     readme: Option<PathBuf>,
     #[command(flatten)]
-    field: Field,
-    #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    output: Output,
+    setup: Setup,
 }
 
 impl VersusArguments {
     pub fn run(mut self) -> Result<(), String> {
         let preset = Preset::named(&self.preset)?;
-        self.field.replicate(&mut self.settings);
-        let settings = self.settings.clone().or(preset.settings(self.smoke));
-        self.settings.check_flags(&settings)?;
-        self.field.check()?;
-        self.field.create_data_dir()?;
-        self.output.check()?;
+        let settings = self.setup.prepare(preset.settings(self.smoke))?;
         check_writable("--summary", self.summary.as_deref())?;
         match self.out.take() {
             Some(out) => self.results(out).run(),
@@ -79,36 +71,37 @@ impl VersusArguments {
             seconds: SECONDS,
             warm_up: WARM_UP_SECONDS,
             steps: Vec::new(),
+            rates: Vec::new(),
+            sweep_repeats: None,
             smoke: self.smoke,
-            field: self.field,
-            settings: self.settings,
+            field: self.setup.field,
+            settings: self.setup.settings,
         }
     }
 
     fn compare(self, preset: &Preset, settings: &Settings) -> Result<(), String> {
-        let before = self.field.measure(SECONDS_EACH)?;
+        let Setup { field, output, .. } = &self.setup;
+        let before = field.measure(SECONDS_EACH)?;
         let mut contenders = match preset.cores() {
-            [] => self.field.start(settings)?,
-            cores => self.field.start_with_cores(cores)?,
+            [] => field.start(std::slice::from_ref(settings))?,
+            cores => field.start_with_cores(cores)?,
         };
         in_turn(self.repeats, &mut contenders, |round, contender| {
             eprintln!("round {round} of {}: {}", self.repeats, contender.name);
-            self.output
-                .show(&contender.run(preset.name, settings)?.table());
+            output.show(&contender.run(preset.name, settings)?.table());
             Ok(())
         })?;
-        let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
-        for contender in &mut contenders {
-            contender.hold_against(machine.marks);
-        }
+        let bare_servers = field.bare_servers(preset.name, settings)?;
+        let mut machine = field.measure_after(before, SECONDS_EACH, &mut contenders)?;
+        machine.bare_servers = bare_servers;
         let lanes = contenders.iter().map(Contender::lane).collect();
         let summary = Comparison::new(lanes, machine.clone()).summary();
-        self.output.show(&summary);
+        output.show(&summary);
         if let Some(file) = &self.summary {
             let about = format!("{} ({})\n{}", preset.name, preset.about, origin());
             fs::write(file, about + &summary).map_err(|e| format!("{}: {e}", file.display()))?;
         }
-        finish(&contenders, settings, &machine, &[], &self.output)
+        finish(&contenders, settings, &machine, &[], output)
     }
 }
 

@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use thalweg::load::{Observer, Tick};
 
 use crate::metrics::{MetricsSample, MetricsUrl};
-use crate::process::{DiskSample, ProcessSample, data_folder};
+use crate::process::{DiskSample, Machine, ProcessSample, data_folder};
 use crate::strikes::Strikes;
 
 /// Where to look at the broker, when it is local.
@@ -41,6 +41,17 @@ pub struct Samples {
     pub kills: u32,
 }
 
+impl Local {
+    /// The note for every figure of a cluster whose brokers run on this machine.
+    pub fn shared_cores(&self) -> Option<String> {
+        let brokers = self.pids.len();
+        (brokers > 1).then(|| {
+            let cores = Machine::here().cores;
+            format!("all {brokers} brokers and the client shared {cores} cores")
+        })
+    }
+}
+
 impl<'a> Watch<'a> {
     pub fn new(local: Local, strikes: Option<Strikes<'a>>) -> Self {
         let bar = ProgressBar::new_spinner();
@@ -55,6 +66,10 @@ impl<'a> Watch<'a> {
             after: Samples::default(),
             last: (Duration::ZERO, 0, 0),
         }
+    }
+
+    pub fn shared_cores(&self) -> Option<String> {
+        self.local.shared_cores()
     }
 
     /// How things stood where the measured part began and where it ended.

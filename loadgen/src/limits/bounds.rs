@@ -8,6 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use thalweg::base::ByteCount;
 
+use super::bare::BareServer;
 use super::device::{RateCell, device_rate};
 use super::host::loopback;
 use super::marks::Marks;
@@ -25,6 +26,9 @@ pub struct Bounds {
     pub marks: Marks,
     before: Vec<RateCell>,
     after: Vec<RateCell>,
+    /// Measured only beside the preset whose load they take.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bare_servers: Vec<BareServer>,
 }
 
 impl Measured {
@@ -68,11 +72,15 @@ impl Bounds {
             marks: before.marks.or_better(after.marks),
             before: before.cells,
             after: after.cells,
+            bare_servers: Vec::new(),
         }
     }
 
     /// Nothing if nothing was measured.
     pub fn write(&self, out: &mut String) {
+        for server in &self.bare_servers {
+            let _ = writeln!(out, "{server}");
+        }
         let marks = self.marks;
         if marks != Marks::default() {
             let _ = writeln!(

@@ -20,8 +20,8 @@ const O_DIRECT: i32 = 0o200_000;
 const O_DIRECT: i32 = 0o40_000;
 const O_DSYNC: i32 = 0o10_000;
 
-const ALIGN_BYTES: usize = 4096;
-const FILE_BYTES: u64 = 64 << 20;
+pub(super) const ALIGN_BYTES: usize = 4096;
+pub(super) const FILE_BYTES: u64 = 64 << 20;
 
 /// Requests in flight when it is not latency that is asked for.
 const DEEP: usize = 16;
@@ -57,7 +57,7 @@ pub struct RateCell {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
+pub(super) enum Use {
     FlushedWrites,
     Writes,
     Reads,
@@ -112,13 +112,13 @@ fn by_size(dir: &Path, what: Use, in_flight: usize, seconds: f64) -> io::Result<
 }
 
 /// A prepared file in a folder of its own, gone when this is dropped.
-struct Scratch {
-    folder: PathBuf,
+pub(super) struct Scratch {
+    pub(super) folder: PathBuf,
     file: PathBuf,
 }
 
 impl Scratch {
-    fn new(dir: &Path) -> io::Result<Self> {
+    pub(super) fn new(dir: &Path) -> io::Result<Self> {
         let folder = dir.join(format!("loadgen-limits-{}", std::process::id()));
         fs::create_dir_all(&folder)?;
         let scratch = Self {
@@ -135,6 +135,18 @@ impl Scratch {
         Ok(scratch)
     }
 
+    pub(super) fn open(&self, what: Use) -> io::Result<File> {
+        let flags = match what {
+            Use::FlushedWrites => O_DIRECT | O_DSYNC,
+            Use::Writes | Use::Reads => O_DIRECT,
+        };
+        OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(flags)
+            .open(&self.file)
+    }
+
     fn measure(
         &self,
         what: Use,
@@ -142,17 +154,7 @@ impl Scratch {
         in_flight: usize,
         seconds: f64,
     ) -> io::Result<Cell> {
-        let flags = if what == Use::FlushedWrites {
-            O_DIRECT | O_DSYNC
-        } else {
-            O_DIRECT
-        };
-        let mut options = OpenOptions::new();
-        let file = options
-            .read(true)
-            .write(true)
-            .custom_flags(flags)
-            .open(&self.file)?;
+        let file = self.open(what)?;
         let position = AtomicU64::new(0);
         let job = Job {
             what,
@@ -221,7 +223,7 @@ fn work(job: &Job<'_>) -> io::Result<Histogram<u64>> {
     Ok(times)
 }
 
-fn histogram() -> Histogram<u64> {
+pub(super) fn histogram() -> Histogram<u64> {
     // These bounds are valid, so this cannot fail.
     Histogram::new_with_bounds(1_000, 60_000_000_000, 3)
         .unwrap_or_else(|error| panic!("bounds of a histogram: {error}"))

@@ -100,7 +100,7 @@ fn round_trip(seconds: f64) -> io::Result<(f64, f64)> {
     Ok((at(50), at(99)))
 }
 
-fn pair() -> io::Result<(TcpStream, TcpStream)> {
+pub(super) fn pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let near = TcpStream::connect(listener.local_addr()?)?;
     let (far, _) = listener.accept()?;

@@ -4,6 +4,7 @@
 //! Must not know: how a broker is driven, which is for `runs`.
 //! Begin at `Limits::measure`.
 
+mod bare;
 mod bounds;
 mod device;
 mod host;
@@ -18,6 +19,7 @@ use device::{DeviceRate, device_rate};
 use serde::Serialize;
 use thalweg::base::ByteCount;
 
+pub use bare::BareServer;
 pub use bounds::{Bounds, Measured};
 pub use marks::{Marks, Shares};
 

@@ -2,6 +2,7 @@
 //!
 //! plotters' own charts need a font library; these need no more than its backends.
 
+use std::ops::Range;
 use std::path::Path;
 
 #[cfg(feature = "png")]
@@ -16,12 +17,16 @@ const WIDTH: i32 = 960;
 const LEFT: i32 = 120;
 /// Half of the last mark below the chart stands to the right of it.
 const RIGHT: i32 = 900;
-const TOP: i32 = 92;
+const TOP: i32 = 112;
 const BOTTOM: i32 = 480;
 /// Of the titles and the last line, on both sides.
 const MARGIN: i32 = 24;
 /// Of the legend, which has as many rows as its names need.
 const ROW: i32 = 20;
+/// The room for the sample of a line before its name in the legend.
+const KEY: i32 = 40;
+/// The length of a dash with the gap after it.
+const DASH: f64 = 10.0;
 /// A PNG has 2 pixels for each unit of the chart, so that it stays sharp on a slide.
 #[cfg(feature = "png")]
 const SHARPNESS: i32 = 2;
@@ -41,12 +46,12 @@ const LINES: [BackendColor; 5] = [
 
 pub struct Chart {
     pub title: String,
-    /// What was measured, for who does not know its name.
+    /// What was measured, for who does not know its name. One or two lines.
     pub about: String,
     /// On which machine, and when.
     pub origin: String,
-    /// The titles of panels that lie side by side, each with its middle, from 0 to 1.
-    pub headings: Vec<(f64, &'static str)>,
+    /// Panels side by side: the extent of each, from 0 to 1, and its title. Empty for a single one.
+    pub panels: Vec<(Range<f64>, &'static str)>,
     pub x: Axis,
     pub y: Axis,
     pub series: Vec<Series>,
@@ -62,8 +67,17 @@ pub struct Series {
     /// For the legend; only the first line of a name has one.
     pub name: Option<String>,
     pub colour: usize,
+    pub marker: Option<Marker>,
     /// From 0 to 1 on both axes.
     pub points: Vec<(f64, f64)>,
+}
+
+/// The circle on each point of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    Filled,
+    /// The line is dashed, too.
+    Hollow,
 }
 
 const fn colour(red: u8, green: u8, blue: u8) -> BackendColor {
@@ -93,16 +107,16 @@ impl Chart {
     }
 
     /// Where each name stands; a row that is full is followed by another.
-    fn legend(&self) -> Vec<((i32, i32), &str, BackendColor)> {
+    fn legend(&self) -> Vec<((i32, i32), &str, &Series)> {
         let mut at = (LEFT, BOTTOM + 62);
         let mut all = Vec::new();
         for series in &self.series {
             let Some(name) = &series.name else { continue };
-            let needed = 20 + width(name, 14);
+            let needed = KEY + width(name, 14);
             if at.0 > LEFT && at.0 + needed > WIDTH - MARGIN {
                 at = (LEFT, at.1 + ROW);
             }
-            all.push((at, name.as_str(), LINES[series.colour % LINES.len()]));
+            all.push((at, name.as_str(), series));
             at.0 += needed + 24;
         }
         all
@@ -115,24 +129,22 @@ impl Chart {
         on.0.ensure_prepared()?;
         on.rectangle((0, 0), (WIDTH, self.height()), &WHITE)?;
         on.text(&self.title, 20, (MARGIN, 26), HPos::Left, BLACK)?;
-        on.text(&self.about, 14, (MARGIN, 50), HPos::Left, GREY)?;
-        self.draw_axes(&mut on)?;
-        for (at, heading) in &self.headings {
-            on.text(heading, 16, (across(*at), TOP - 14), HPos::Center, BLACK)?;
+        for (row, line) in (0..).zip(self.about.lines()) {
+            on.text(line, 14, (MARGIN, 50 + row * ROW), HPos::Left, GREY)?;
         }
+        self.draw_axes(&mut on)?;
         for series in &self.series {
-            let colour = LINES[series.colour % LINES.len()];
             let places = series.points.iter().map(|it| (across(it.0), up(it.1)));
             let places: Vec<_> = places.collect();
             for pair in places.windows(2) {
-                on.line(pair[0], pair[1], &colour)?;
-                // A second line one pixel below: thick enough to see, on every backend alike.
-                on.line(below(pair[0]), below(pair[1]), &colour)?;
+                on.segment(pair[0], pair[1], series)?;
             }
+            places.iter().try_for_each(|it| on.marker(*it, series))?;
         }
-        for ((x, y), name, colour) in self.legend() {
-            on.rectangle((x, y - 4), (x + 14, y + 4), &colour)?;
-            on.text(name, 14, (x + 20, y), HPos::Left, BLACK)?;
+        for ((x, y), name, series) in self.legend() {
+            on.segment((x, y), (x + 32, y), series)?;
+            on.marker((x + 16, y), series)?;
+            on.text(name, 14, (x + KEY, y), HPos::Left, BLACK)?;
         }
         let last = self.height() - 16;
         on.text(&self.origin, 12, (MARGIN, last), HPos::Left, GREY)?;
@@ -149,12 +161,24 @@ impl Chart {
             on.text(mark, 13, (x, BOTTOM + 14), HPos::Center, BLACK)?;
         }
         for (at, mark) in &self.y.ticks {
-            let y = up(*at);
-            on.line((LEFT, y), (RIGHT, y), &GRID)?;
-            on.text(mark, 13, (LEFT - 8, y), HPos::Right, BLACK)?;
+            on.text(mark, 13, (LEFT - 8, up(*at)), HPos::Right, BLACK)?;
         }
-        on.line((LEFT, BOTTOM), (RIGHT, BOTTOM), &BLACK)?;
-        on.line((LEFT, TOP), (LEFT, BOTTOM), &BLACK)?;
+        let whole = self.panels.is_empty().then_some((0.0..1.0, ""));
+        for (extent, title) in self.panels.iter().chain(&whole) {
+            let (left, right) = (across(extent.start), across(extent.end));
+            for (at, _) in &self.y.ticks {
+                on.line((left, up(*at)), (right, up(*at)), &GRID)?;
+            }
+            on.line((left, BOTTOM), (right, BOTTOM), &BLACK)?;
+            on.line((left, TOP), (left, BOTTOM), &BLACK)?;
+            on.text(
+                title,
+                16,
+                ((left + right) / 2, TOP - 14),
+                HPos::Center,
+                BLACK,
+            )?;
+        }
         let middle = ((LEFT + RIGHT) / 2, BOTTOM + 36);
         on.text(self.x.label, 14, middle, HPos::Center, BLACK)?;
         on.text(self.y.label, 14, (LEFT, TOP - 14), HPos::Left, BLACK)
@@ -184,6 +208,45 @@ impl<B: DrawingBackend> Canvas<B> {
                 false => (x + more, y),
             };
             self.0.draw_line(beside(from), beside(to), colour)?;
+        }
+        Ok(())
+    }
+
+    /// Draws a part of a series' line, two units thick.
+    fn segment(
+        &mut self,
+        from: (i32, i32),
+        to: (i32, i32),
+        series: &Series,
+    ) -> Result<(), DrawingErrorKind<B::ErrorType>> {
+        let (dx, dy) = (f64::from(to.0 - from.0), f64::from(to.1 - from.1));
+        let (dashes, drawn) = match series.marker {
+            Some(Marker::Hollow) => ((dx.hypot(dy) / DASH).ceil(), 0.6),
+            Some(Marker::Filled) | None => (1.0, 1.0),
+        };
+        let beside = if dx.abs() >= dy.abs() { (0, 1) } else { (1, 0) };
+        for dash in (0..dashes as i32).map(f64::from) {
+            for (x, y) in [from, (from.0 + beside.0, from.1 + beside.1)] {
+                let [start, end] = [dash / dashes, (dash + drawn) / dashes]
+                    .map(|it| (x + (dx * it).round() as i32, y + (dy * it).round() as i32));
+                self.line(start, end, &LINES[series.colour % LINES.len()])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn marker(
+        &mut self,
+        at: (i32, i32),
+        series: &Series,
+    ) -> Result<(), DrawingErrorKind<B::ErrorType>> {
+        let (at, unit) = (self.place(at), self.1 as u32);
+        if series.marker.is_some() {
+            let colour = LINES[series.colour % LINES.len()];
+            self.0.draw_circle(at, 4 * unit, &colour, true)?;
+        }
+        if series.marker == Some(Marker::Hollow) {
+            self.0.draw_circle(at, 2 * unit, &WHITE, true)?;
         }
         Ok(())
     }
@@ -231,10 +294,6 @@ fn fitting(text: &str, size: u32, room: i32) -> u32 {
     fitting.next().unwrap_or(1)
 }
 
-fn below(place: (i32, i32)) -> (i32, i32) {
-    (place.0, place.1 + 1)
-}
-
 fn across(share: f64) -> i32 {
     LEFT + (share.clamp(0.0, 1.0) * f64::from(RIGHT - LEFT)) as i32
 }
@@ -255,13 +314,14 @@ mod tests {
         let series = names.iter().enumerate().map(|(colour, name)| Series {
             name: Some((*name).to_owned()),
             colour,
+            marker: None,
             points: Vec::new(),
         });
         Chart {
             title: String::new(),
             about: String::new(),
             origin: String::new(),
-            headings: Vec::new(),
+            panels: Vec::new(),
             x: axis(),
             y: axis(),
             series: series.collect(),
@@ -280,7 +340,7 @@ mod tests {
         assert!(several.height() > one.height());
         let ends = several.legend().into_iter();
         assert!(
-            ends.map(|it| it.0.0 + 20 + width(it.1, 14))
+            ends.map(|it| it.0.0 + KEY + width(it.1, 14))
                 .all(|end| end <= WIDTH)
         );
     }

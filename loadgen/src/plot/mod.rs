@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use thalweg::load::Outcome;
 
 use crate::presets::Preset;
-use crate::report::{Report, grouped};
+use crate::report::{Report, grouped, with_shared_cores};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
 pub use sweep::draw_sweep;
@@ -44,7 +44,7 @@ pub fn draw(
         ("latency", latency_chart(title, reports, outcomes)),
         ("throughput", throughput_chart(title, reports)),
     ] {
-        chart.about = about.to_owned();
+        chart.about = with_shared_cores(about, reports);
         write(&chart, name, kind, formats)?;
     }
     Ok(())
@@ -54,7 +54,12 @@ pub fn draw(
 pub type Curve = (String, Vec<(u32, f64)>);
 
 /// Writes NAME-scaling: each broker's records per second by its partitions.
-pub fn draw_scaling(name: &Path, formats: Formats, curves: Vec<Curve>) -> Result<(), String> {
+pub fn draw_scaling<'a>(
+    name: &Path,
+    formats: Formats,
+    curves: Vec<Curve>,
+    reports: impl IntoIterator<Item = &'a Report>,
+) -> Result<(), String> {
     let values = || curves.iter().flat_map(|curve| &curve.1);
     let decades = values()
         .map(|it| f64::from(it.0).log10())
@@ -72,9 +77,9 @@ pub fn draw_scaling(name: &Path, formats: Formats, curves: Vec<Curve>) -> Result
     });
     let chart = Chart {
         title: "records per second by partitions".to_string(),
-        about: "the same load over more and more partitions".to_string(),
+        about: with_shared_cores("the same load over more and more partitions", reports),
         origin: machine_and_date(),
-        headings: Vec::new(),
+        panels: Vec::new(),
         x: Axis {
             label: "partitions",
             ticks: x_ticks.collect(),
@@ -152,7 +157,7 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
         title: format!("{title}: latency by percentile"),
         about: String::new(),
         origin: machine_and_date(),
-        headings: Vec::new(),
+        panels: Vec::new(),
         x: Axis {
             label: "percentile",
             ticks: x_ticks.filter(|it| it.0 <= 1.0).collect(),
@@ -212,7 +217,7 @@ fn throughput_chart(title: &str, reports: &[Report]) -> Chart {
         title: format!("{title}: records per second over time"),
         about: String::new(),
         origin: machine_and_date(),
-        headings: Vec::new(),
+        panels: Vec::new(),
         x: Axis {
             label: "since the run began",
             ticks: x_ticks.collect(),
@@ -267,6 +272,7 @@ fn series(
         all.push(Series {
             name: known.is_none().then_some(name),
             colour,
+            marker: None,
             points,
         });
     }

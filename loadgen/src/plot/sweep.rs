@@ -2,14 +2,22 @@
 
 use std::path::Path;
 
-use super::chart::{Axis, Chart};
-use super::{Decades, Formats, microseconds, series, write};
+use thalweg::load::Durability;
+
+use super::chart::{Axis, Chart, Marker, Series};
+use super::{Decades, Formats, write};
+use crate::entrants::{OWN, RELAXED};
 use crate::runs::machine_and_date;
 use crate::sweep::{LatencyCurve, PERCENTILES};
 
 /// Shares of the chart's width: of a panel, and from the start of one to that of the next.
-const PANEL_WIDTH: f64 = 0.29;
+const PANEL_WIDTH: f64 = 0.31;
 const PANEL_PITCH: f64 = (1.0 - PANEL_WIDTH) / (PERCENTILES.len() - 1) as f64;
+
+/// The factor by which an axis reaches beyond its values.
+const SCALE_MARGIN: f64 = 1.5;
+const RATE_TICKS_MAX: usize = 6;
+const LATENCY_TICKS_MAX: usize = 14;
 
 /// Writes NAME-sweep.
 pub fn draw_sweep(
@@ -23,48 +31,99 @@ pub fn draw_sweep(
 
 fn chart(curves: &[LatencyCurve], about: String) -> Chart {
     let steps = || curves.iter().flat_map(|it| &it.steps);
-    let rates = Decades::around(steps().map(|it| it.rate as f64));
-    let latencies = Decades::around(steps().flat_map(|it| it.latencies_us).map(|it| it.median));
-    let (mut lines, mut ticks, mut headings) = (Vec::new(), Vec::new(), Vec::new());
+    let rates = scale(steps().map(|it| it.rate as f64));
+    let latencies = scale(steps().flat_map(|it| it.latencies_us).map(|it| it.median));
+    let mut curves: Vec<_> = curves
+        .iter()
+        .enumerate()
+        .map(|(at, it)| (style(it, at), it))
+        .collect();
+    curves.sort_by_key(|((_, colour, marker), _)| (*colour, *marker == Marker::Hollow));
+    let (mut series, mut x_ticks, mut panels) = (Vec::new(), Vec::new(), Vec::new());
     for (panel, percentile) in PERCENTILES.into_iter().enumerate() {
         let x = |share: f64| panel as f64 * PANEL_PITCH + share * PANEL_WIDTH;
-        headings.push((x(0.5), percentile));
-        ticks.extend(
-            rates
-                .ticks(count)
+        panels.push((x(0.0)..x(1.0), percentile));
+        x_ticks.extend(
+            ticks(&rates, RATE_TICKS_MAX, count)
                 .into_iter()
-                .map(|(at, text)| (x(at), text)),
+                .map(|it| (x(it.0), it.1)),
         );
-        for curve in curves {
+        for ((name, colour, marker), curve) in &curves {
             let points = curve.steps.iter().map(|step| {
                 let latency = step.latencies_us[panel].median;
                 (x(rates.share(step.rate as f64)), latencies.share(latency))
             });
-            lines.push((curve.broker.clone(), points.collect()));
+            series.push(Series {
+                name: (panel == 0).then(|| name.clone()),
+                colour: *colour,
+                marker: Some(*marker),
+                points: points.collect(),
+            });
         }
     }
     Chart {
-        title: "latency by offered rate".to_owned(),
+        title: "Latency by offered rate (lower is better)".to_owned(),
         about,
         origin: machine_and_date(),
-        headings,
+        panels,
         x: Axis {
             label: "offered records/s",
-            ticks,
+            ticks: x_ticks,
         },
         y: Axis {
             label: "latency",
-            ticks: latencies.ticks(microseconds),
+            ticks: ticks(&latencies, LATENCY_TICKS_MAX, |us| {
+                format!("{} ms", us / 1e3)
+            }),
         },
-        series: series(lines, |point| point),
+        series,
     }
 }
 
-/// A power of ten, such as `100k`.
-fn count(exponent: f64) -> String {
-    let thousands = (exponent as usize / 3).min(2);
-    let number = 10_f64.powf(exponent - 3.0 * thousands as f64);
-    format!("{number:.0}{}", ["", "k", "M"][thousands])
+/// The name, colour and marker of the `at`-th line: a colour for each product, and dashes where it
+/// does not flush.
+fn style(curve: &LatencyCurve, at: usize) -> (String, usize, Marker) {
+    let (product, colour, unflushed) = match (curve.broker.as_str(), &curve.version) {
+        (OWN | RELAXED, _) => ("Thalweg".to_owned(), 0, "relaxed"),
+        (_, Some(version)) => (format!("Kafka {version}"), 1, "not flushed"),
+        (other, None) => (other.to_owned(), 2 + at % 3, "not flushed"),
+    };
+    match curve.durability {
+        Durability::Flushed => (format!("{product}, flushed"), colour, Marker::Filled),
+        Durability::Unflushed => (format!("{product}, {unflushed}"), colour, Marker::Hollow),
+        Durability::Unknown => (curve.broker.clone(), colour, Marker::Filled),
+    }
+}
+
+/// A logarithmic scale that reaches a little beyond the values on both sides.
+fn scale(values: impl Iterator<Item = f64> + Clone) -> Decades {
+    let most = values.clone().fold(1.0, f64::max);
+    let low = (values.fold(most, f64::min).max(1.0) / SCALE_MARGIN).log10();
+    let span = (most * SCALE_MARGIN).log10() - low;
+    Decades { low, span }
+}
+
+/// Ticks at the powers of ten, and between them as far as no more than `most` result.
+fn ticks(scale: &Decades, most: usize, label: fn(f64) -> String) -> Vec<(f64, String)> {
+    let at = |factors: &[f64]| -> Vec<_> {
+        let values =
+            (0..12).flat_map(|power| factors.iter().map(move |it| it * 10_f64.powi(power)));
+        let all = values.map(|it| (scale.share(it), label(it)));
+        all.filter(|it| (0.0..=1.0).contains(&it.0)).collect()
+    };
+    let mut finer = [at(&[1.0, 2.0, 5.0]), at(&[1.0, 3.0])].into_iter();
+    finer
+        .find(|it| it.len() <= most)
+        .unwrap_or_else(|| at(&[1.0]))
+}
+
+/// Such as `300k`.
+fn count(value: f64) -> String {
+    match value {
+        1e6.. => format!("{}M", value / 1e6),
+        1e3.. => format!("{}k", value / 1e3),
+        _ => value.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -85,7 +144,7 @@ mod tests {
 
         let rates = chart.x.ticks.iter().filter(|it| it.1 == "100k");
         let y = |text| chart.y.ticks.iter().find(|it| it.1 == text).unwrap().0;
-        let expected = rates.map(|it| it.0).zip(["100 us", "1 ms", "10 ms"].map(y));
+        let expected = rates.map(|it| it.0).zip(["0.1 ms", "1 ms", "10 ms"].map(y));
         let points: Vec<_> = chart.series.iter().map(|it| it.points[0]).collect();
         assert_eq!(points, expected.collect::<Vec<_>>());
     }

@@ -33,6 +33,7 @@ pub fn two_million() -> Settings {
         request_batches: Some(6),
         producers: Some(1),
         in_flight: Some(5),
+        is_preset_in_flight: true,
         acks: Some(1),
         is_preset_acks: true,
         warm_up: Some(2.0),

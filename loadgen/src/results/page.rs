@@ -13,20 +13,22 @@ use std::path::Path;
 use serde::Deserialize;
 use thalweg::base::ByteCount;
 
-use super::{CORES, PROGRAMME, SCALING, is_about_latency, smaller};
+use super::{CORES, PROGRAMME, SCALING, SWEEP, is_about_latency, smaller};
 use crate::comparison::{
     BROKER_CPU, Comparison, Figure, Lane, MEGABYTES, OF_FLUSHED, P50, P99, P99_9, RECORDS, short,
 };
+use crate::entrants::{OWN, RELAXED};
 use crate::limits::Bounds;
+use crate::perf_tools::APACHE_TOOLS;
 use crate::presets::Preset;
 use crate::process::Machine;
-use crate::report::Report;
+use crate::report::{Report, with_shared_cores};
 use crate::settings::{Kind, Settings};
 
 pub use front::renew;
 
 /// Who has a column.
-pub const COLUMNS: [&str; 3] = ["thalweg", "kafka", "kafka-flushed"];
+pub const COLUMNS: [&str; 4] = [OWN, RELAXED, "kafka", "kafka-flushed"];
 
 const HEAD: &str = "\
 # Results
@@ -93,8 +95,8 @@ pub fn compose(folder: &Path) -> Result<String, String> {
     let mut out = HEAD.to_string();
     write_sessions(chapters.iter().chain(&cores), &mut out);
     out.push_str(
-        "| preset | | Thalweg | Kafka | Thalweg / Kafka | Kafka, flushed | Thalweg / it |\n\
-         |---|---|---|---|---|---|---|\n",
+        "| preset | | Thalweg | Kafka | Thalweg / Kafka | Kafka, flushed | Thalweg / it \
+         | Thalweg, relaxed | it / Kafka |\n|---|---|---|---|---|---|---|---|---|\n",
     );
     for chapter in &chapters {
         chapter.write_rows(&mut out);
@@ -102,6 +104,15 @@ pub fn compose(folder: &Path) -> Result<String, String> {
     out.push('\n');
     for chapter in &chapters {
         chapter.write(&mut out);
+    }
+    if let Some(text) = read(&folder.join(format!("{SWEEP}.txt")))? {
+        let _ = writeln!(
+            out,
+            "## Latency by offered rate\n\n![latency]({SWEEP}.svg)\n\n```\n{text}```\n"
+        );
+    }
+    if let Some(text) = read(&folder.join(format!("{APACHE_TOOLS}.txt")))? {
+        let _ = writeln!(out, "## Apache's tools as the client\n\n```\n{text}```\n");
     }
     if let Some(text) = scaling {
         let _ = writeln!(
@@ -237,7 +248,11 @@ impl Chapter {
     fn write(&self, out: &mut String) {
         let Preset { name, about, .. } = self.preset;
         let size = smaller(name).map_or(String::new(), |it| format!(" ({})", it.words));
-        let _ = writeln!(out, "## {name}\n\n{about}{size}\n");
+        let about = with_shared_cores(&format!("{about}{size}"), &self.session.reports);
+        let _ = writeln!(out, "## {name}\n\n{about}\n");
+        for server in self.session.bounds().bare_servers {
+            let _ = writeln!(out, "In the same minutes, {server}.\n");
+        }
         let _ = writeln!(out, "![latency]({name}-latency.svg)");
         let _ = writeln!(out, "![throughput]({name}-throughput.svg)\n");
         if let Some(note) = &self.note {
@@ -266,20 +281,22 @@ impl Chapter {
                 Some(spread) => short(spread.median),
                 None => "-".to_string(),
             };
-            let ratio = |lane| match self.comparison.ratio(lane, *figure) {
+            let ratio = |pair| match self.comparison.ratio(pair, *figure) {
                 Some(it) => format!("{:.2} [{:.2} .. {:.2}]", it.median, it.least, it.most),
                 None => "-".to_string(),
             };
-            let [own, kafka, flushed] = COLUMNS;
+            let [own, relaxed, kafka, flushed] = COLUMNS;
             let _ = writeln!(
                 out,
-                "| {name} | {} | {} | {} | {} | {} | {} |",
+                "| {name} | {} | {} | {} | {} | {} | {} | {} | {} |",
                 figure.name,
                 value(own),
                 value(kafka),
-                ratio(kafka),
+                ratio([own, kafka]),
                 value(flushed),
-                ratio(flushed)
+                ratio([own, flushed]),
+                value(relaxed),
+                ratio([relaxed, kafka])
             );
         }
     }

@@ -6,7 +6,6 @@ use thalweg::load::Outcome;
 
 use super::{Party, ResultsArguments, SCALING, SECONDS_EACH, write_text};
 use crate::contenders::Contender;
-use crate::limits::Bounds;
 use crate::output::Output;
 use crate::plot::{Formats, draw_scaling};
 use crate::report::Report;
@@ -23,17 +22,12 @@ impl ResultsArguments {
             base: &base,
         };
         // One run each: the flushed rival has no place in a chart of partitions.
-        let unflushed = contenders
-            .iter()
-            .filter(|it| Party::Unflushed.has(&it.name));
-        let count = unflushed.count();
+        let defaults = contenders.iter().filter(|it| Party::Defaults.has(&it.name));
+        let count = defaults.count();
         let some = &mut contenders[..count];
         let before = self.field.measure(SECONDS_EACH)?;
         let curves = race.run(some, &Output::default())?;
-        let machine = Bounds::of(before, self.field.measure(SECONDS_EACH)?);
-        for contender in &mut *some {
-            contender.hold_against(machine.marks);
-        }
+        let machine = self.field.measure_after(before, SECONDS_EACH, &mut *some)?;
         let rounds = some.iter_mut().map(|it| std::mem::take(&mut it.rounds));
         let runs: Vec<(Report, Outcome)> = rounds.flatten().flatten().collect();
         let outcomes: Vec<&Outcome> = runs.iter().map(|it| &it.1).collect();
@@ -55,7 +49,7 @@ impl ResultsArguments {
             let _ = write!(said, "a run does not hold:\n{}", report.table());
         }
         // The chart's name gets `-scaling` added.
-        draw_scaling(&self.out.join("partitions"), Formats::Svg, curves)?;
+        draw_scaling(&self.out.join("partitions"), Formats::Svg, curves, &reports)?;
         write_text(&self.out.join(format!("{SCALING}.txt")), &said)?;
         Ok(failed)
     }

@@ -16,10 +16,19 @@ const LOG4J_VERSION: &str = "2.24.3";
 ///
 /// `THALWEG_CACHE` names the cache folder; otherwise it is `thalweg` below the user's cache.
 pub fn kafka_jars(version: &str) -> Result<PathBuf, String> {
-    let home = cache_folder()?.join(format!("kafka-{version}"));
+    jars("kafka", "kafka_2.13", version)
+}
+
+/// The same for Apache's command-line tools and their Java client.
+pub fn tool_jars() -> Result<PathBuf, String> {
+    jars("kafka-perf", "kafka-tools", KAFKA_VERSION)
+}
+
+fn jars(folder: &str, artifact: &str, version: &str) -> Result<PathBuf, String> {
+    let home = cache_folder()?.join(format!("{folder}-{version}"));
     let libs = home.join("libs");
     if !libs.is_dir() {
-        fetch(version, &home, &libs)?;
+        fetch(artifact, version, &home, &libs)?;
     }
     Ok(libs)
 }
@@ -39,17 +48,17 @@ fn cache_folder() -> Result<PathBuf, String> {
 
 /// Fetches beside the goal and renames, so that a half-fetched folder is never used and two
 /// fetches at once do not meet.
-fn fetch(version: &str, home: &Path, libs: &Path) -> Result<(), String> {
+fn fetch(artifact: &str, version: &str, home: &Path, libs: &Path) -> Result<(), String> {
     let scratch = home.join(format!("fetching-{}", std::process::id()));
     fs::create_dir_all(&scratch).map_err(|e| format!("{}: {e}", scratch.display()))?;
-    let fetched = fetch_by(version, &scratch, libs);
+    let fetched = fetch_by(artifact, version, &scratch, libs);
     let _ = fs::remove_dir_all(&scratch);
     fetched
 }
 
-fn fetch_by(version: &str, scratch: &Path, libs: &Path) -> Result<(), String> {
+fn fetch_by(artifact: &str, version: &str, scratch: &Path, libs: &Path) -> Result<(), String> {
     let pom = scratch.join("pom.xml");
-    fs::write(&pom, pom_text(version)).map_err(|e| format!("{}: {e}", pom.display()))?;
+    fs::write(&pom, pom_text(artifact, version)).map_err(|e| format!("{}: {e}", pom.display()))?;
     eprintln!(
         "fetching Apache Kafka {version} by Maven into {}",
         libs.display()
@@ -83,14 +92,14 @@ fn fetch_by(version: &str, scratch: &Path, libs: &Path) -> Result<(), String> {
     }
 }
 
-fn pom_text(version: &str) -> String {
+fn pom_text(artifact: &str, version: &str) -> String {
     let dependency = |group: &str, artifact: &str, version: &str| {
         format!(
             "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
              <version>{version}</version></dependency>\n"
         )
     };
-    let mut dependencies = dependency("org.apache.kafka", "kafka_2.13", version);
+    let mut dependencies = dependency("org.apache.kafka", artifact, version);
     dependencies += &dependency(
         "org.apache.logging.log4j",
         "log4j-slf4j-impl",

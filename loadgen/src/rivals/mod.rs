@@ -12,8 +12,8 @@ mod ready;
 mod seat;
 mod thalweg;
 
-pub use child::Broker;
-pub use jars::KAFKA_VERSION;
+pub use child::{Broker, dies_with_us};
+pub use jars::{KAFKA_VERSION, tool_jars};
 pub use kafka::{Kafka, KafkaCommand};
 pub use nodes::Nodes;
 pub use ready::wait_until_ready;

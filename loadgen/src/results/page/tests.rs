@@ -140,7 +140,7 @@ fn a_run_that_does_not_hold_is_shown_and_its_broker_has_no_figures() {
 
     let row = page.lines().find(|it| it.starts_with("| bulk | records/s"));
     let row = row.unwrap();
-    assert!(row.ends_with("| - | - | - | - |"), "{row}");
+    assert!(row.ends_with("| - | - | - | - | - | - |"), "{row}");
     assert!(page.contains("lost 7, duplicated 0"), "{page}");
     assert!(
         page.contains("A run came to nothing: kafka: nobody answers"),
@@ -165,4 +165,44 @@ fn a_round_that_is_missing_does_not_shift_the_others() {
 
     let row = page.lines().find(|it| it.starts_with("| bulk | records/s"));
     assert!(row.unwrap().contains("1.00 [1.00 .. 1.00]"), "{page}");
+}
+
+#[test]
+fn relaxed_runs_bare_servers_and_shared_cores_are_on_both_pages() {
+    let scratch = Scratch::new("page-relaxed");
+    let note = "all 3 brokers and the client shared 2 cores";
+    scratch.holds("one-in-flight", |json| {
+        let run = |(broker, p50): (&str, u32)| {
+            let mut report = json["reports"][0].clone();
+            report["broker_name"] = broker.into();
+            report["shared_cores"] = note.into();
+            report["produced"]["latency_us"]["p50"] = p50.into();
+            report
+        };
+        json["reports"] = [(RELAXED, 100), ("kafka", 400)].map(run).to_vec().into();
+        json["limits"]["bare_servers"] =
+            serde_json::json!([{ "flushes": false, "p50_us": 30, "p99_us": 80, "p99_9_us": 140 }]);
+    });
+
+    let page = compose(&scratch.0).unwrap();
+    let readme = renew("| | Thalweg |\n", &scratch.0).unwrap();
+
+    assert!(page.contains("| 100 | 0.25 [0.25 .. 0.25] |\n"), "{page}");
+    assert!(page.contains("page cache: p50 30 us"), "{page}");
+    assert!(readme.contains("p99.9 |  | 0.10, "), "{readme}");
+    assert!(readme.contains("|  | 0.03, 0.08, 0.14 ms |"), "{readme}");
+    assert!(page.contains(note) && readme.contains(note));
+}
+
+#[test]
+fn the_readme_gets_the_sweeps_chart_once_and_only_if_it_exists() {
+    let scratch = Scratch::new("page-chart");
+    scratch.holds("two-million", |_| {});
+
+    let without = renew("| | Thalweg |\n", &scratch.0).unwrap();
+    fs::write(scratch.0.join("latency-sweep.svg"), "").unwrap();
+    let with = renew(&without, &scratch.0).unwrap();
+
+    assert!(!without.contains(".svg") && with.contains("latency-sweep.svg"));
+    assert_eq!(renew(&with, &scratch.0).unwrap(), with);
 }

@@ -1,0 +1,44 @@
+//! The results with Apache's own performance tools as the client.
+
+use std::fmt::Write;
+
+use super::{Party, ResultsArguments, write_text};
+use crate::contenders::Contender;
+use crate::perf_tools::{APACHE_TOOLS, PerfTools};
+use crate::report::{Report, grouped, with_shared_cores};
+use crate::runs::origin;
+use crate::versus::in_turn;
+
+const RECORDS: u64 = 4_000_000;
+const SMOKE_RECORDS: u64 = 20_000;
+
+impl ResultsArguments {
+    pub(super) fn apache_tools(&self, contenders: &[Contender]) -> Result<(), String> {
+        let records = if self.smoke { SMOKE_RECORDS } else { RECORDS };
+        let tools = PerfTools::new(self.settings.clone(), records)?;
+        let mut text = format!(
+            "{}\nkafka-producer-perf-test {}\nkafka-consumer-perf-test {}\n\n",
+            origin(),
+            tools.producer_arguments(),
+            tools.consumer_arguments()
+        );
+        let mut some: Vec<_> = contenders
+            .iter()
+            .filter(|it| Party::Defaults.has(&it.name))
+            .collect();
+        let mut reports = Vec::new();
+        in_turn(self.repeats, &mut some, |round, contender| {
+            let name = format!("round {round} of {}: {}", self.repeats, contender.name);
+            eprintln!("{APACHE_TOOLS}, {name}");
+            let (report, produced) = contender.run_tools(&tools)?;
+            let name = with_shared_cores(&name, [&report]);
+            let consumed = report.main_side().and_then(|it| it.records_per_second);
+            let consumed = grouped(consumed.unwrap_or_default());
+            let _ = writeln!(text, "{name}\n  {produced}\n  {consumed} records/s read");
+            reports.push(Report { round, ..report });
+            Ok(())
+        })?;
+        self.write_reports(APACHE_TOOLS, &self.settings, contenders, &reports)?;
+        write_text(&self.out.join(format!("{APACHE_TOOLS}.txt")), &text)
+    }
+}
