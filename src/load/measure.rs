@@ -16,6 +16,9 @@ const LATENCY_NS_MAX: u64 = 120_000_000_000;
 const OVERDUE_NS: u64 = 100_000_000;
 /// How often a worker shows its recent latencies to the progress line.
 const SHOW_EVERY_NS: u64 = 100_000_000;
+/// Up to this many recent latencies are passed on one by one. Merging a histogram visits all of its
+/// buckets, which is too much work for each of a thousand connections with few requests.
+const SAMPLES_MAX: usize = 64;
 
 /// A run warms up, may be measured without its consumers first, is measured, and stops. Workers
 /// look at the phase with each reply.
@@ -76,6 +79,8 @@ pub struct Tally<'a> {
     shared: &'a Shared,
     meter: &'a Meter,
     side: Side,
+    /// The first latencies since `shown_ns`, each with its count. `recent` has all further ones.
+    samples: Vec<(u64, u64)>,
     recent: Latencies,
     shown_ns: u64,
     reply_ns: u64,
@@ -158,12 +163,15 @@ impl Meter {
             .take()
     }
 
-    fn show(&self, latencies: &Latencies) {
+    fn show(&self, samples: &[(u64, u64)], more: &Latencies) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        match recent.as_mut() {
+        let recent = recent.get_or_insert_with(|| Latencies::new_from(more));
+        for (ns, count) in samples {
+            recent.saturating_record_n(*ns, *count);
+        }
+        if !more.is_empty() {
             // Of one shape, so adding cannot fail; and a progress line does without.
-            Some(recent) => drop(recent.add(latencies)),
-            None => *recent = Some(latencies.clone()),
+            let _ = recent.add(more);
         }
     }
 }
@@ -212,6 +220,7 @@ impl<'a> Tally<'a> {
             shared,
             meter,
             side: Side::default(),
+            samples: Vec::new(),
             recent: latencies(2),
             shown_ns: now,
             reply_ns: now,
@@ -259,11 +268,17 @@ impl<'a> Tally<'a> {
             Phase::Before => self.side.before.saturating_record_n(ns, count),
             _ => self.side.latencies.saturating_record_n(ns, count),
         }
-        self.recent.saturating_record_n(ns, count);
+        match self.samples.len() < SAMPLES_MAX {
+            true => self.samples.push((ns, count)),
+            false => self.recent.saturating_record_n(ns, count),
+        }
         if self.reply_ns - self.shown_ns > SHOW_EVERY_NS {
             self.shown_ns = self.reply_ns;
-            self.meter.show(&self.recent);
-            self.recent.reset();
+            self.meter.show(&self.samples, &self.recent);
+            self.samples.clear();
+            if !self.recent.is_empty() {
+                self.recent.reset();
+            }
         }
     }
 
@@ -304,5 +319,26 @@ impl<'a> Tally<'a> {
 
     pub fn finish(self) -> Side {
         self.side
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_latency_reaches_the_meter_once_whether_there_are_few_or_many() {
+        let shared = Shared::new();
+        let mut tally = Tally::new(&shared, &shared.produced);
+        let mut now_ns = shared.now_ns();
+
+        for count in [3, 3 * SAMPLES_MAX as u64, 1] {
+            (1..count).for_each(|_| tally.latency(5_000, 2));
+            now_ns += 2 * SHOW_EVERY_NS;
+            tally.reply(now_ns, 2, 200);
+            tally.latency(5_000, 2);
+
+            assert_eq!(shared.produced.take_recent().unwrap().len(), 2 * count);
+        }
     }
 }
