@@ -39,6 +39,8 @@ mod retention;
 mod sizes;
 #[path = "serve/verify.rs"]
 mod verify;
+#[path = "serve/zero_copy.rs"]
+mod zero_copy;
 
 use std::time::{Duration, Instant};
 

@@ -187,7 +187,7 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const OWN: [&str; 17] = [
+const OWN: [&str; 18] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
@@ -205,6 +205,7 @@ const OWN: [&str; 17] = [
     "peer.secret.file",
     "request.memory.bytes",
     "shards",
+    "zero.copy.send",
 ];
 
 /// A longer name is none that was mistyped: the known ones have up to 92 letters.

@@ -564,4 +564,11 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     )
     .default("604800000")
     .bounds(Between(1, INT_MAX)),
+    key(
+        "zero.copy.send",
+        String,
+        "Zero-copy sends from 16 KiB up: `on`; `off`; `auto`, unless the kernel copies anyway.",
+    )
+    .default("auto")
+    .bounds(OneOf(&["auto", "on", "off"])),
 ];

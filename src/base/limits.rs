@@ -496,6 +496,12 @@ pub const OPEN_FILES_MIN: u64 = 64;
 /// core for each `OPEN_FILES_MIN`.
 pub const OPEN_FILES_URING_MIN: u64 = 256;
 
+/// Smaller sends are copied: pinning their pages and the notification would cost more.
+pub(crate) const ZERO_COPY_BYTES_MIN: ByteCount = ByteCount::kib(16);
+
+/// The bytes of zero-copy sends that the kernel may hold for one core. Further sends are copied.
+pub(crate) const ZERO_COPY_HELD_BYTES_MAX: ByteCount = ByteCount::mib(16);
+
 /// With less locked memory the executor over io_uring refuses to start.
 pub const LOCKED_MEMORY_BYTES_MIN: ByteCount = ByteCount::kib(512);
 

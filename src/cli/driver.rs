@@ -4,7 +4,7 @@ use crate::admin::BrokerConfig;
 use crate::base::ByteCount;
 use crate::base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_URING_MIN};
 use crate::runtime::probe::{self, Limits, Refused};
-use crate::runtime::real::Driver;
+use crate::runtime::real::{Driver, ZeroCopyMode};
 
 use super::Failure;
 
@@ -18,6 +18,15 @@ pub enum DriverChoice {
     /// The fastest that the machine grants.
     Auto,
     Only(Driver),
+}
+
+/// Reads `zero.copy.send`.
+pub(super) fn zero_copy_mode(broker: &BrokerConfig) -> ZeroCopyMode {
+    match broker.value_of("zero.copy.send").map(str::trim) {
+        Some("on") => ZeroCopyMode::On,
+        Some("off") => ZeroCopyMode::Off,
+        _ => ZeroCopyMode::Auto,
+    }
 }
 
 impl DriverChoice {

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::admin::Loggers;
 use crate::base::{ByteCount, ShardId};
 use crate::console;
-use crate::runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper, run_on};
+use crate::runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper, run_with};
 use crate::runtime::{Boot, Watched};
 use crate::shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, Shard, ShardConfig};
 
@@ -171,7 +171,8 @@ impl Plan<'_> {
             let config = configs[usize::from(boot.shard.0)].clone();
             Shard::open(boot, config)
         };
-        run_on(self.machine.driver, config, open).map_err(|error| refused(&error))
+        let zero_copy = super::driver::zero_copy_mode(&self.settings.broker);
+        run_with(self.machine.driver, zero_copy, config, open).map_err(|error| refused(&error))
     }
 
     fn cache_bytes(&self) -> ByteCount {

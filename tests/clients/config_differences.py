@@ -54,6 +54,7 @@ OURS_ONLY = {
         "replica.alter.log.dirs.io.max.bytes.per.second": UNTOLD,
         "request.memory.bytes": OWN,
         "shards": OWN,
+        "zero.copy.send": OWN,
     },
 }
 

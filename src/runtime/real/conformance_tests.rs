@@ -9,7 +9,9 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::{Config, FileDirectory, Listeners, ShardHome, Stats, Stopper, run};
+use super::{
+    Config, Driver, FileDirectory, Listeners, ShardHome, Stats, Stopper, ZeroCopyMode, run_with,
+};
 use crate::base::{ShardId, Span};
 use crate::runtime::block::BlockPool;
 use crate::runtime::conformance::{LOST, Network, Peer, Rig, Shape, run_all};
@@ -57,6 +59,7 @@ impl Drop for Scratch {
 
 struct RealRig {
     buffered: bool,
+    zero_copy: ZeroCopyMode,
     seen: BTreeSet<&'static str>,
 }
 
@@ -190,7 +193,10 @@ impl Rig for RealRig {
             Ok::<M, Infallible>(make(boot))
         };
         let (ended, code) = channel();
-        std::thread::spawn(move || ended.send(run(config, factory)));
+        let zero_copy = self.zero_copy;
+        std::thread::spawn(move || {
+            ended.send(run_with(Driver::best(), zero_copy, config, factory))
+        });
         client(&mut network);
         let code = code
             .recv_timeout(PATIENCE)
@@ -213,9 +219,13 @@ impl Rig for RealRig {
     }
 }
 
-fn check_conforms(buffered: bool) {
+fn check_conforms(buffered: bool, zero_copy: ZeroCopyMode) {
     let seen = BTreeSet::new();
-    let mut rig = RealRig { buffered, seen };
+    let mut rig = RealRig {
+        buffered,
+        zero_copy,
+        seen,
+    };
 
     run_all(&mut rig);
 
@@ -226,12 +236,17 @@ fn check_conforms(buffered: bool) {
 
 #[test]
 fn the_real_driver_conforms() {
-    check_conforms(false);
+    check_conforms(false, ZeroCopyMode::Auto);
 }
 
 #[test]
 fn the_real_driver_conforms_without_direct_io() {
-    check_conforms(true);
+    check_conforms(true, ZeroCopyMode::Auto);
+}
+
+#[test]
+fn the_real_driver_conforms_with_zero_copy_sends_forced() {
+    check_conforms(true, ZeroCopyMode::On);
 }
 
 /// This program of tests with other arguments.

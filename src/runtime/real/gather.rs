@@ -76,6 +76,7 @@ impl<M: Machine> Core<M> {
                     .on_readable(&mut self.ring, &mut self.inboxes, number);
             }
             Tag::Writable(number) => self.net.on_writable(number),
+            Tag::Released(id) => self.net.on_released(id, completion.was_copied()),
             Tag::Acceptable(number) => self.acceptor.on_acceptable(number),
             Tag::Timer(number) => self.timer.fired(number),
             Tag::Doorbell => {

@@ -33,6 +33,8 @@ mod ready;
 mod rest;
 mod ring;
 mod run;
+mod send_stats;
+mod sender;
 #[cfg(any(test, feature = "faults"))]
 mod shim;
 mod socket;
@@ -42,17 +44,22 @@ mod stop;
 mod timer;
 #[cfg(any(test, feature = "faults"))]
 mod volatile;
+mod zero_copy;
 
 pub use bind::{resolve, warn_of_absent};
 pub use directory::FileDirectory;
 pub use driver::Driver;
 pub use error::{BindError, RunError};
 pub use listen::{Listeners, those_there};
+pub(crate) use run::run_with;
 pub use run::{Config, ShardHome, run, run_on};
 pub use stats::{ShardPhase, Stats, TurnStats};
 pub use stop::Stopper;
+pub(crate) use zero_copy::ZeroCopyMode;
 
 #[cfg(test)]
 mod conformance_tests;
 #[cfg(test)]
 mod net_tests;
+#[cfg(test)]
+mod zero_copy_tests;

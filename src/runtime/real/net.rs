@@ -1,4 +1,7 @@
 //! The connections of one core: each a small state machine over a socket that never waits.
+//!
+//! The ring reports readiness, and `recv` and `sendmsg` are calls of their own. `src/README.md`
+//! ("How sockets are served") has the measurements of the alternatives.
 
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;
@@ -9,7 +12,9 @@ use socket2::Socket;
 use super::inbox::Inboxes;
 use super::ready::{Ready, Round};
 use super::ring::{Ring, Tag};
-use super::socket::{Outgoing, Progress, receive_into, send_some};
+use super::sender::{Sender, Target};
+use super::socket::{Outgoing, Progress, receive_into};
+use super::zero_copy::Route;
 use crate::base::ByteCount;
 use crate::base::limits::{FRESH_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MAX};
 use crate::runtime::block::{Block, BlockPool};
@@ -30,6 +35,8 @@ struct Connection {
     waits_to_read: bool,
     waits_to_write: bool,
     outgoing: Outgoing,
+    /// Whether zero-copy sends avoid the copy. Learnt again after a migration.
+    route: Route,
     /// In `Net::unsent`.
     listed: bool,
     /// The peer is to be told, once `outgoing` has left, that nothing follows.
@@ -68,10 +75,11 @@ pub(super) struct Net {
     readable: Ready,
     /// Connections that may be sent to at once.
     unsent: Ready,
+    sender: Sender,
 }
 
 impl Net {
-    pub(super) fn new(core: usize, pool: BlockPool) -> Self {
+    pub(super) fn new(core: usize, pool: BlockPool, sender: Sender) -> Self {
         Self {
             core: core as u64,
             pool,
@@ -80,6 +88,7 @@ impl Net {
             numbers: 0,
             readable: Ready::default(),
             unsent: Ready::default(),
+            sender,
         }
     }
 
@@ -104,6 +113,7 @@ impl Net {
             waits_to_read: false,
             waits_to_write: false,
             outgoing: Outgoing::default(),
+            route: Route::Unknown,
             listed: false,
             finishing: false,
             closing: false,
@@ -114,9 +124,7 @@ impl Net {
     }
 
     fn find(&mut self, number: u64) -> Option<&mut Connection> {
-        let slot = (number & ((1 << SLOT_BITS) - 1)) as usize;
-        let found = self.slots.get_mut(slot)?.as_mut()?;
-        (found.number == number).then_some(found)
+        find_in(&mut self.slots, number)
     }
 
     /// The connection that a machine names; None if it is gone, which the machine may not have
@@ -287,6 +295,14 @@ impl Net {
         }
     }
 
+    /// The kernel has released the memory of a zero-copy send. Its connection may be gone.
+    pub(super) fn on_released(&mut self, id: u64, was_copied: bool) {
+        let number = self.sender.zero_copy.release(id, was_copied);
+        if let Some(connection) = number.and_then(|number| self.find(number)) {
+            connection.route.on_report(was_copied);
+        }
+    }
+
     /// Receives from connections that are ready, from each once at most.
     pub(super) fn receive_ready<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
         let round = self.readable.round();
@@ -378,11 +394,18 @@ impl Net {
 
     fn send_to<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>, number: u64) {
         let id = self.id_of(number);
-        let Some(connection) = self.find(number).filter(|found| !found.closed) else {
+        let Some(connection) = find_in(&mut self.slots, number).filter(|it| !it.closed) else {
             return;
         };
         connection.listed = false;
-        let progress = send_some(&connection.socket, &mut connection.outgoing);
+        let target = Target {
+            number,
+            local: connection.local,
+            socket: connection.socket.as_raw_fd(),
+            outgoing: &mut connection.outgoing,
+            route: &mut connection.route,
+        };
+        let progress = self.sender.send(ring, target);
         for _ in 0..connection.outgoing.take_finished() {
             inboxes.put(connection.local, Event::Sent { connection: id });
         }
@@ -444,6 +467,12 @@ impl Net {
         self.slots[slot] = None;
         self.free.push(slot);
     }
+}
+
+fn find_in(slots: &mut [Option<Connection>], number: u64) -> Option<&mut Connection> {
+    let slot = (number & ((1 << SLOT_BITS) - 1)) as usize;
+    let found = slots.get_mut(slot)?.as_mut()?;
+    (found.number == number).then_some(found)
 }
 
 /// A socket that the peer has reset refuses, and a receive will say so.

@@ -25,14 +25,17 @@ use super::listen::{Gate, Listeners};
 use super::mesh::{Door, Envelope};
 use super::net::Net;
 use super::patience::Patience;
+use super::sender;
 use super::stats::Stats;
 use super::stop::Stopper;
 use super::timer::Timer;
+use super::zero_copy::{ZeroCopy, ZeroCopyMode, budget_bytes};
 use crate::base::{ShardId, Span};
 use crate::runtime::block::BlockPool;
 use crate::runtime::event::Actions;
 use crate::runtime::fresh::Keeper;
 use crate::runtime::machine::{Boot, Machine};
+use crate::runtime::probe;
 use crate::runtime::system::{self, Errno};
 
 /// How often a long boot logs its progress.
@@ -96,10 +99,25 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E> + Send + Sync + 'static,
 {
+    run_with(driver, ZeroCopyMode::Auto, config, factory)
+}
+
+/// As `run_on`, with a choice of when sends are zero-copy.
+pub(crate) fn run_with<M, E, F>(
+    driver: Driver,
+    zero_copy: ZeroCopyMode,
+    config: Config,
+    factory: F,
+) -> Result<u8, RunError>
+where
+    M: Machine + 'static,
+    E: fmt::Display,
+    F: Fn(Boot<'_>) -> Result<M, E> + Send + Sync + 'static,
+{
     #[cfg(any(test, feature = "faults"))]
     crate::runtime::faults::current().map_err(RunError::Faults)?;
     let (stopper, stats) = (config.stopper.clone(), config.stats.clone());
-    let (plans, doors) = plan::<M>(driver, config)?;
+    let (plans, doors) = plan::<M>(driver, zero_copy, config)?;
     let factory = Arc::new(factory);
     let (ready, reports) = channel();
     let mut threads = Vec::new();
@@ -127,6 +145,7 @@ struct Plan<M> {
     number: usize,
     cpu: Option<usize>,
     ring: driver::Plan,
+    zero_copy: ZeroCopyMode,
     shards: Vec<(ShardId, Arc<Home>)>,
     gates: Vec<Gate>,
     binder: Binder,
@@ -146,7 +165,11 @@ type Plans<M> = (
     Vec<Door<<M as Machine>::Message>>,
 );
 
-fn plan<M: Machine>(driver: Driver, mut config: Config) -> Result<Plans<M>, RunError> {
+fn plan<M: Machine>(
+    driver: Driver,
+    zero_copy: ZeroCopyMode,
+    mut config: Config,
+) -> Result<Plans<M>, RunError> {
     if config.cores.is_empty() || config.shards.is_empty() {
         return Err(RunError::Config(
             "at least one core and one shard are needed",
@@ -181,6 +204,7 @@ fn plan<M: Machine>(driver: Driver, mut config: Config) -> Result<Plans<M>, RunE
             number,
             cpu: config.pin.then_some(config.cores[number]),
             ring: driver::Plan::new(driver, number, doors[number].bell().clone())?,
+            zero_copy,
             shards,
             gates,
             binder: Binder {
@@ -317,8 +341,9 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let pool = BlockPool::with_keeper(plan.keeper);
+    let pool = BlockPool::with_keeper(plan.keeper.clone());
     let all: Vec<ShardId> = plan.mesh.seats.iter().map(|(id, _)| *id).collect();
+    let net = net_for(&plan, pool.clone());
     let ring = plan.ring.ring()?;
     let mut tenants = Vec::new();
     let mut homes = Vec::new();
@@ -342,7 +367,7 @@ where
         homes.push(home);
         tenants.push(Tenant::new(id, machine));
     }
-    let disks = Disks::new(homes, pool.clone(), plan.helper.0);
+    let disks = Disks::new(homes, pool, plan.helper.0);
     #[cfg(any(test, feature = "faults"))]
     let disks = disks.with_faults(super::shim::Shim::new(plan.door.clone()));
     Ok(Core {
@@ -352,7 +377,7 @@ where
         inboxes: Inboxes::new(tenants.len()),
         actions: Actions::default(),
         tenants,
-        net: Net::new(plan.number, pool),
+        net,
         acceptor: Acceptor::new(plan.gates, plan.binder),
         dialler: Dialler::default(),
         disks,
@@ -367,6 +392,13 @@ where
         hurries: false,
         moves_much: false,
     })
+}
+
+fn net_for<M>(plan: &Plan<M>, pool: BlockPool) -> Net {
+    let budget = budget_bytes(probe::limits().locked_memory.soft, plan.mesh.doors.len());
+    let stats = plan.shards.iter().map(|(id, _)| plan.stats.sends_of(*id));
+    let sender = sender::Sender::new(ZeroCopy::new(plan.zero_copy, budget), stats.collect());
+    Net::new(plan.number, pool, sender)
 }
 
 /// How the wait for the machines ended.

@@ -11,8 +11,7 @@ use crate::base::limits::LOCAL_CONGESTION_CONTROL;
 use crate::runtime::block::Block;
 use crate::runtime::system;
 
-/// One call sends at most 256 KiB, in at most 256 pieces (the kernel's IOV_MAX is 1024).
-const SEND_BYTES_MAX: usize = 256 << 10;
+/// One call sends at most 256 pieces (the kernel's IOV_MAX is 1024).
 const SEND_PIECES_MAX: usize = 256;
 
 /// How a call went.
@@ -57,7 +56,28 @@ impl Outgoing {
         std::mem::take(&mut self.finished)
     }
 
-    fn left(&mut self, mut count: usize) {
+    /// Replaces `iovecs` by the next bytes, at most `bytes_max`. Returns how many those are.
+    pub(super) fn peek(&self, bytes_max: usize, iovecs: &mut Vec<libc::iovec>) -> usize {
+        iovecs.clear();
+        let mut bytes = 0;
+        for piece in self.pieces.iter().take(SEND_PIECES_MAX) {
+            if bytes == bytes_max {
+                break;
+            }
+            let part = &piece[..piece.len().min(bytes_max - bytes)];
+            bytes += part.len();
+            iovecs.push(system::piece(part));
+        }
+        bytes
+    }
+
+    /// Returns new references to the next `count` pieces.
+    pub(super) fn share(&self, count: usize) -> Vec<Bytes> {
+        self.pieces.iter().take(count).cloned().collect()
+    }
+
+    /// Removes the bytes that the socket has accepted.
+    pub(super) fn left(&mut self, mut count: usize) {
         system::consume(&mut self.pieces, count);
         self.bytes -= count;
         while let Some(rest) = self.sends.front_mut() {
@@ -97,36 +117,6 @@ pub(super) fn receive_into(socket: &Socket, block: &mut Block, room: usize) -> P
         Ok(count) => {
             block.advance(count);
             Progress::Moved(count)
-        }
-        Err(libc::EAGAIN) => Progress::Blocked,
-        Err(_) => Progress::Broken,
-    }
-}
-
-/// One call's worth of what is queued.
-pub(super) fn send_some(socket: &Socket, outgoing: &mut Outgoing) -> Progress {
-    let mut bytes = 0;
-    let mut pieces = Vec::with_capacity(outgoing.pieces.len().min(SEND_PIECES_MAX));
-    for piece in &outgoing.pieces {
-        if bytes == SEND_BYTES_MAX || pieces.len() == SEND_PIECES_MAX {
-            break;
-        }
-        let part = &piece[..piece.len().min(SEND_BYTES_MAX - bytes)];
-        bytes += part.len();
-        pieces.push(system::piece(part));
-    }
-    if bytes == 0 {
-        outgoing.left(0);
-        return Progress::Moved(0);
-    }
-    match system::send(socket.as_raw_fd(), &pieces) {
-        Ok(count) => {
-            outgoing.left(count);
-            if count < bytes {
-                Progress::Blocked
-            } else {
-                Progress::Moved(count)
-            }
         }
         Err(libc::EAGAIN) => Progress::Blocked,
         Err(_) => Progress::Broken,

@@ -1,9 +1,10 @@
 //! Numbers about a shard, from its driver and its machine: how long turns take, and readings.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use super::send_stats::SendStats;
 use crate::base::limits::READINGS_WAIT;
 use crate::base::reading::SPREAD_BOUNDS;
 use crate::base::{Metric, Reading, ShardId, Span, Spread, Ticks};
@@ -42,6 +43,7 @@ pub struct TurnStats {
     events: AtomicU64,
     busy_ns: AtomicU64,
     longest_ns: AtomicU64,
+    sends: Arc<SendStats>,
     booted_percent: AtomicU64,
     phase: AtomicU8,
     /// When the readings below were taken; zero: never.
@@ -116,6 +118,7 @@ impl TurnStats {
             Reading::seconds(&LONGEST, self.longest()),
             Reading::whole(&EVENTS, own(&self.events)),
         ];
+        all.extend(self.sends.readings());
         let told = self.readings.lock().unwrap_or_else(|e| e.into_inner());
         all.extend(told.iter().cloned());
         all
@@ -194,6 +197,13 @@ impl Stats {
         let condition = &self.one_more_serves;
         let waited = condition.wait_timeout_while(serving, patience, some_do_not);
         !waited.expect("no holder panics").1.timed_out()
+    }
+
+    /// Returns the counters of a shard's sends; new ones if the shard is not listed.
+    pub(super) fn sends_of(&self, shard: ShardId) -> Arc<SendStats> {
+        self.of(shard)
+            .map(|it| it.sends.clone())
+            .unwrap_or_default()
     }
 
     pub fn of(&self, shard: ShardId) -> Option<&TurnStats> {

@@ -15,9 +15,9 @@
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
 
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
-use super::{Completion, REAP_MAX, Tag, Transfer, TransferKind};
+use super::{Completion, REAP_MAX, Tag, Transfer, TransferKind, ZeroCopySent};
 use crate::runtime::system::{self, Errno};
 
 /// Entries per submission; more wait in `backlog`.
@@ -25,6 +25,10 @@ const RING_ENTRIES: u32 = 256;
 
 /// The kind of a tag, above its number.
 const NUMBER_BITS: u32 = 56;
+
+/// `IORING_SEND_ZC_REPORT_USAGE` and its answer (Linux 6.2), which the crate does not export.
+const SEND_ZC_REPORT_USAGE: u16 = 1 << 3;
+pub(super) const NOTIF_USAGE_ZC_COPIED: i32 = 1 << 31;
 
 impl Tag {
     fn to_bits(self) -> u64 {
@@ -35,6 +39,7 @@ impl Tag {
             Self::Disk(number) => (4, number),
             Self::Timer(number) => (5, number),
             Self::Doorbell => (6, 0),
+            Self::Released(number) => (7, number),
         };
         debug_assert!(number >> NUMBER_BITS == 0);
         kind << NUMBER_BITS | number
@@ -49,6 +54,7 @@ impl Tag {
             4 => Some(Self::Disk(number)),
             5 => Some(Self::Timer(number)),
             6 => Some(Self::Doorbell),
+            7 => Some(Self::Released(number)),
             _ => None,
         }
     }
@@ -58,6 +64,8 @@ pub(in crate::runtime::real) struct KernelRing {
     ring: IoUring,
     /// Entries that found the submission queue full.
     backlog: VecDeque<squeue::Entry>,
+    /// Completions that `send_zero_copy` took from the queue beside its own. `reap` returns them.
+    taken: VecDeque<Completion>,
 }
 
 impl KernelRing {
@@ -80,6 +88,7 @@ impl KernelRing {
         Ok(Self {
             ring,
             backlog: VecDeque::new(),
+            taken: VecDeque::new(),
         })
     }
 
@@ -144,6 +153,50 @@ impl KernelRing {
         unsafe { self.push(entry) }
     }
 
+    /// Submits `IORING_OP_SENDMSG_ZC`, the vectored form of `IORING_OP_SEND_ZC`, and returns its
+    /// result. With `MSG_DONTWAIT` the kernel completes it during the submission. So it is one
+    /// system call, as a copying send is, and no send is in flight when a connection closes.
+    ///
+    /// # Safety
+    /// As `Ring::send_zero_copy`.
+    pub(super) unsafe fn send_zero_copy(
+        &mut self,
+        socket: RawFd,
+        iovecs: &[libc::iovec],
+        id: u64,
+    ) -> ZeroCopySent {
+        // SAFETY: all zero is a valid `msghdr`.
+        let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
+        message.msg_iov = iovecs.as_ptr().cast_mut();
+        message.msg_iovlen = iovecs.len() as _;
+        let user_data = Tag::Released(id).to_bits();
+        let entry = opcode::SendMsgZc::new(types::Fd(socket), &raw const message)
+            .ioprio(SEND_ZC_REPORT_USAGE)
+            .flags((libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) as u32)
+            .build();
+        // SAFETY: `message` and `iovecs` outlive the result. The caller keeps the bytes.
+        unsafe { self.push(entry.user_data(user_data)) };
+        let own = self.await_result(user_data);
+        ZeroCopySent {
+            result: usize::try_from(own.result()).map_err(|_| -own.result()),
+            is_held: cqueue::more(own.flags()),
+        }
+    }
+
+    /// Submits everything, and takes completions up to the result of one entry.
+    fn await_result(&mut self, user_data: u64) -> cqueue::Entry {
+        loop {
+            // Returning an error would leave an entry in the queue that points to the stack.
+            self.submit_and_wait().expect("io_uring_enter works");
+            for entry in self.ring.completion() {
+                if entry.user_data() == user_data && !cqueue::notif(entry.flags()) {
+                    return entry;
+                }
+                self.taken.extend(completion_of(&entry));
+            }
+        }
+    }
+
     /// # Safety
     /// What the entry points to stays valid until its completion has been taken.
     unsafe fn push(&mut self, entry: squeue::Entry) {
@@ -191,20 +244,25 @@ impl KernelRing {
 
     /// Moves completions that are there to `into`.
     pub(super) fn reap(&mut self, into: &mut VecDeque<Completion>) {
-        for entry in self.ring.completion().take(REAP_MAX) {
-            if let Some(tag) = Tag::from_bits(entry.user_data()) {
-                let result = entry.result();
-                into.push_back(Completion { tag, result });
-            }
-        }
+        let taken = self.taken.len().min(REAP_MAX);
+        into.extend(self.taken.drain(..taken));
+        let entries = self.ring.completion().take(REAP_MAX - taken);
+        into.extend(entries.filter_map(|entry| completion_of(&entry)));
     }
 
     pub(super) fn has_ended(&mut self) -> bool {
-        !self.ring.completion().is_empty()
+        !self.taken.is_empty() || !self.ring.completion().is_empty()
     }
 
     /// Hands everything over and waits until at least one completion is there.
     pub(super) fn wait(&mut self) -> Result<(), Errno> {
+        match self.taken.is_empty() {
+            true => self.submit_and_wait(),
+            false => self.submit(),
+        }
+    }
+
+    fn submit_and_wait(&mut self) -> Result<(), Errno> {
         self.refill();
         if !self.backlog.is_empty() {
             return self.submit();
@@ -219,6 +277,11 @@ impl KernelRing {
     }
 }
 
+fn completion_of(entry: &cqueue::Entry) -> Option<Completion> {
+    let (tag, result) = (Tag::from_bits(entry.user_data())?, entry.result());
+    Some(Completion { tag, result })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,6 +292,7 @@ mod tests {
             Tag::Readable(1),
             Tag::Writable((1 << 56) - 1),
             Tag::Acceptable(0),
+            Tag::Released(5),
             Tag::Disk(77),
             Tag::Timer(3),
             Tag::Doorbell,

@@ -24,6 +24,8 @@ use crate::runtime::system::{self, Errno};
 pub(super) enum Tag {
     Readable(u64),
     Writable(u64),
+    /// The kernel no longer reads the memory of a zero-copy send.
+    Released(u64),
     Acceptable(u64),
     Disk(u64),
     Timer(u64),
@@ -36,6 +38,21 @@ pub(super) struct Completion {
     pub(super) tag: Tag,
     /// As of the system call: a count, or an errno below zero.
     pub(super) result: i32,
+}
+
+impl Completion {
+    /// Of `Tag::Released`: true if the kernel copied the bytes anyway.
+    pub(super) fn was_copied(self) -> bool {
+        self.result & kernel::NOTIF_USAGE_ZC_COPIED != 0
+    }
+}
+
+/// The outcome of `Ring::send_zero_copy`.
+pub(super) struct ZeroCopySent {
+    /// As of `sendmsg` with `MSG_DONTWAIT`.
+    pub(super) result: Result<usize, Errno>,
+    /// `Tag::Released` follows. It may do so after an error, too.
+    pub(super) is_held: bool,
 }
 
 /// An operation on an open file.
@@ -146,6 +163,27 @@ impl Ring {
             Self::Kernel(ring) => unsafe { ring.transfer(transfer, tag) },
             // SAFETY: the caller's.
             Self::Threads(ring) => unsafe { ring.transfer(transfer, tag) },
+        }
+    }
+
+    /// Sends as much as the socket accepts now, without copying it.
+    ///
+    /// # Safety
+    /// The memory of `iovecs` stays valid and unchanged during the call and, if the send is held,
+    /// until `Tag::Released(id)` has been taken. Closing the socket or the ring does not end that.
+    pub(super) unsafe fn send_zero_copy(
+        &mut self,
+        socket: RawFd,
+        iovecs: &[libc::iovec],
+        id: u64,
+    ) -> ZeroCopySent {
+        match self {
+            // SAFETY: the caller's.
+            Self::Kernel(ring) => unsafe { ring.send_zero_copy(socket, iovecs, id) },
+            Self::Threads(_) => ZeroCopySent {
+                result: Err(libc::EOPNOTSUPP),
+                is_held: false,
+            },
         }
     }
 

@@ -1,0 +1,104 @@
+//! Gives the queued bytes of a connection to the kernel: by a zero-copy send where `zero_copy`
+//! decides so, else by a system call that copies them. Neither waits.
+
+use std::os::fd::RawFd;
+use std::sync::Arc;
+
+use super::ring::Ring;
+use super::send_stats::SendStats;
+use super::socket::{Outgoing, Progress};
+use super::zero_copy::{HeldSend, Route, ZeroCopy};
+use crate::runtime::system::{self, Errno};
+
+/// One call sends at most 256 KiB.
+const SEND_BYTES_MAX: usize = 256 << 10;
+
+/// What a send needs of its connection.
+pub(super) struct Target<'a> {
+    pub(super) number: u64,
+    pub(super) local: usize,
+    pub(super) socket: RawFd,
+    pub(super) outgoing: &'a mut Outgoing,
+    pub(super) route: &'a mut Route,
+}
+
+/// The sending side of one core.
+pub(super) struct Sender {
+    pub(super) zero_copy: ZeroCopy,
+    /// Of each shard of the core.
+    stats: Vec<Arc<SendStats>>,
+    /// The pieces of the current send. Kept between sends for its allocation only.
+    iovecs: Vec<libc::iovec>,
+}
+
+impl Sender {
+    pub(super) fn new(zero_copy: ZeroCopy, stats: Vec<Arc<SendStats>>) -> Self {
+        Self {
+            zero_copy,
+            stats,
+            iovecs: Vec::new(),
+        }
+    }
+
+    /// Sends one call's worth of what is queued.
+    pub(super) fn send(&mut self, ring: &mut Ring, mut target: Target<'_>) -> Progress {
+        let mut bytes = target.outgoing.peek(SEND_BYTES_MAX, &mut self.iovecs);
+        let result = match self.zero_copy.plan(*target.route, bytes, self.iovecs.len()) {
+            Some(planned) => {
+                bytes = target.outgoing.peek(planned, &mut self.iovecs);
+                self.send_zero_copy(ring, &mut target, bytes)
+            }
+            None if bytes == 0 => Ok(0),
+            None => self.send_copy(&target),
+        };
+        match result {
+            Ok(count) => {
+                target.outgoing.left(count);
+                match count < bytes {
+                    true => Progress::Blocked,
+                    false => Progress::Moved(count),
+                }
+            }
+            Err(libc::EAGAIN) => Progress::Blocked,
+            Err(_) => Progress::Broken,
+        }
+    }
+
+    fn send_copy(&self, target: &Target<'_>) -> Result<usize, Errno> {
+        let count = system::send(target.socket, &self.iovecs)?;
+        self.stats[target.local].copied.add(count);
+        Ok(count)
+    }
+
+    fn send_zero_copy(
+        &mut self,
+        ring: &mut Ring,
+        target: &mut Target<'_>,
+        offered_bytes: usize,
+    ) -> Result<usize, Errno> {
+        let id = self.zero_copy.next_id();
+        // SAFETY: the iovecs point into the first pieces of `outgoing`, which are immutable.
+        // `zero_copy` keeps a reference to each until its release, or for ever.
+        let sent = unsafe { ring.send_zero_copy(target.socket, &self.iovecs, id) };
+        if sent.is_held {
+            let send = HeldSend {
+                connection: target.number,
+                pieces: target.outgoing.share(self.iovecs.len()),
+                offered_bytes,
+                sent_bytes: sent.result.unwrap_or(0),
+                stats: self.stats[target.local].clone(),
+            };
+            self.zero_copy.hold(id, send);
+        }
+        match sent.result {
+            Ok(_) => target.route.on_send(),
+            Err(libc::EAGAIN) => {}
+            Err(errno) => {
+                // No byte was sent. If the connection is broken, the copying send fails too.
+                self.zero_copy.on_error(errno);
+                return self.send_copy(target);
+            }
+        }
+        sent.result
+    }
+}
