@@ -417,6 +417,17 @@ impl Journal {
         Some((stream.first, stream.end))
     }
 
+    /// Estimates the most bytes and entries that a read of `stream` from `from` on can return. The
+    /// part that holds `from` counts whole; the size of one that was split is itself an estimate.
+    pub(crate) fn size_from(&self, stream: StreamId, from: Index) -> (ByteCount, usize) {
+        let stream = self.writer.book.streams.get(stream);
+        let parts = stream.map_or(&[][..], |stream| &stream.parts[..]);
+        let parts = &parts[parts.partition_point(|part| part.end <= from)..];
+        let bytes = parts.iter().map(|part| part.bytes).sum();
+        let entries = parts.iter().map(|part| part.rows as usize).sum();
+        (ByteCount(bytes), entries)
+    }
+
     /// The bytes of `stream` that are kept, padding and tables aside.
     pub fn stream_bytes(&self, stream: StreamId) -> ByteCount {
         let stream = self.writer.book.streams.get(stream);

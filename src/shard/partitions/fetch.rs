@@ -53,10 +53,11 @@ impl Owner {
                 }
                 Begun::Reading(part) => {
                     gather.missing += 1;
-                    batches_left = batches_left.saturating_sub(batches_max);
                     // How much it brings is not known yet; count what it may bring.
-                    let most = part.plan.bytes_max.0.max(1);
-                    (Ok(part), most)
+                    let plan = part.plan;
+                    let (bytes, batches) = self.journal.size_from(plan.stream, plan.from.into());
+                    batches_left = batches_left.saturating_sub(batches.min(batches_max).max(1));
+                    (Ok(part), bytes.min(plan.bytes_max).0.max(1))
                 }
             };
             if let (Some(token), Ok(part)) = (watch, &result) {

@@ -29,6 +29,7 @@ mod records;
 mod renewals;
 mod retention;
 mod sessions;
+mod sessions_random;
 mod share_lag;
 pub mod shares;
 mod steering;

@@ -331,6 +331,47 @@ fn a_bound_on_bytes_serves_the_partitions_of_a_session_in_turn() {
     assert_eq!(second, [0, 1, 2, 3], "{served:?}");
 }
 
+/// Writes one record to each of the first partitions of "t".
+fn produce_to_all(broker: &mut Broker, count: i32) {
+    let one = |partition| produce_of("t", partition, -1, batch_of(b"news"));
+    let topics = (0..count).flat_map(|partition| one(partition).topic_data);
+    let writer = broker.connect();
+    broker.ask(writer, &one(0).with_topic_data(topics.collect()), 9);
+}
+
+#[test]
+fn an_incremental_fetch_that_is_full_leaves_the_other_changed_partitions_to_the_next() {
+    let count = 3 * FETCH_PARTITIONS_PER_TURN_MAX as i32;
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", count);
+    let (mut client, _) = Client::begin(&mut broker, &all(count));
+    produce_to_all(&mut broker, count);
+    let max_bytes = 10 * batch_of(b"news").len() as i32 + 1;
+
+    let request = client.request(&[], 0).with_max_bytes(max_bytes);
+    let full = broker.ask(client.socket, &request, 11);
+    let next = client.fetch(&mut broker, &[]);
+
+    // Every partition that was looked at is there, with its new high watermark.
+    assert_eq!(told(&full).len(), FETCH_PARTITIONS_PER_TURN_MAX);
+    let expected: Told = (0..count).map(|index| of("t", index, 1, 1)).collect();
+    assert_eq!(told(&next), expected);
+}
+
+#[test]
+fn one_fetch_reads_many_small_partitions_from_disk() {
+    let mut broker = Broker::start_with(1, |config| config.journal.cache_bytes = ByteCount(0));
+    broker.create_topic("t", 400);
+    let (mut client, _) = Client::begin(&mut broker, &all(400));
+    produce_to_all(&mut broker, 400);
+
+    let response = client.fetch(&mut broker, &[]);
+
+    // Their `partition_max_bytes` add up to eight times the fetch's `max_bytes`.
+    let expected: Told = (0..400).map(|index| of("t", index, 1, 1)).collect();
+    assert_eq!(told(&response), expected);
+}
+
 #[test]
 fn a_client_that_names_what_no_topic_can_be_named_goes_without_a_session() {
     let mut broker = Broker::start(1);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
-use crate::base::{ShardId, Ticks};
+use crate::base::{IdMap, ShardId, Ticks};
 use crate::cluster::Uuid;
 use crate::journal::StreamId;
 use crate::log::Isolation;
@@ -12,7 +12,8 @@ use crate::shard::api::error::ApiError;
 use crate::shard::message::{FetchPart, FetchedPart, Place, RequestContext};
 use crate::wire::messages::TopicName;
 
-use super::sessions::{PartId, Session, SessionId, SessionTopic};
+use super::sessions::{Session, SessionId, SessionTopic};
+use super::slab::PartId;
 use super::unread::Unread;
 
 /// A fetch that awaits its owners, or data.
@@ -51,7 +52,7 @@ pub struct Pass {
     pub full: bool,
     /// The session's name for each part of the call.
     pub parts: Vec<PartId>,
-    pub places: HashMap<PartId, Place>,
+    pub places: IdMap<PartId, Place>,
     pub topics: HashMap<Arc<SessionTopic>, usize>,
     /// The topic that the request is being read at.
     pub topic: Option<Arc<SessionTopic>>,
@@ -70,7 +71,7 @@ impl Pass {
             id,
             full,
             parts: Vec::with_capacity(named),
-            places: HashMap::with_capacity(named),
+            places: IdMap::with_capacity_and_hasher(named, Default::default()),
             topics: HashMap::new(),
             topic: None,
             next_turn: 0,
@@ -101,6 +102,8 @@ pub struct Found {
     pub batches: usize,
     /// Parts with more to read than a limit allowed.
     pub more: usize,
+    /// Those of them that had no room for a single batch.
+    pub left_out: usize,
     pub failed: usize,
 }
 
@@ -169,7 +172,9 @@ impl FetchCall {
     /// leaves them to the next one once no more records fit.
     pub(super) fn is_looking(&self) -> bool {
         let found = self.found;
-        let is_full = found.bytes >= self.bytes_max.max(1) || found.batches >= FETCH_BATCHES_MAX;
+        let is_full = found.bytes >= self.bytes_max.max(1) || found.batches >= FETCH_BATCHES_MAX
+// Whole batches hardly ever add up to the limit exactly.
+|| found.bytes > 0 && found.left_out > 0;
         let session = self.session.as_ref();
         let looks = session.is_some_and(|pass| pass.left > 0 && (pass.full || !is_full));
         looks || !self.unread.is_empty()
@@ -231,6 +236,7 @@ impl Part {
                 bytes: fetched.bytes(),
                 batches: fetched.batches.len(),
                 more: usize::from(fetched.has_more()),
+                left_out: usize::from(fetched.has_more() && fetched.batches.is_empty()),
                 failed: 0,
             },
             Some(Err(_)) => Found {
@@ -247,6 +253,7 @@ impl Found {
         self.bytes = (self.bytes + after.bytes).saturating_sub(before.bytes);
         self.batches = (self.batches + after.batches).saturating_sub(before.batches);
         self.more = (self.more + after.more).saturating_sub(before.more);
+        self.left_out = (self.left_out + after.left_out).saturating_sub(before.left_out);
         self.failed = (self.failed + after.failed).saturating_sub(before.failed);
     }
 

@@ -11,6 +11,7 @@ pub mod slices;
 mod call;
 mod pass;
 mod reply;
+mod slab;
 mod unread;
 
 use std::collections::BTreeMap;

@@ -23,7 +23,8 @@ use crate::wire::messages::{FetchRequest, TopicName};
 use crate::wire::{ErrorCode, StrBytes};
 
 use super::call::{FetchCall, Part, Pass};
-use super::sessions::{PartId, Position, Session, SessionId, SessionTopic};
+use super::sessions::{Position, Session, SessionId, SessionTopic};
+use super::slab::PartId;
 use super::unread::Piece;
 
 /// `session_epoch` of a request that begins a session, and of one that wants none.
@@ -130,7 +131,7 @@ impl Shard {
         let Some(pass) = &mut call.session else {
             return Ok(());
         };
-        let (id, room) = (pass.id, self.requests.sessions.room());
+        let id = pass.id;
         let session = self.requests.sessions.get_mut(id);
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let before = session.size();
@@ -156,7 +157,7 @@ impl Shard {
             session.has_begun();
         }
         let is_over = is_read && session.len() == 0 && !pass.full;
-        if !fits || session.size().saturating_sub(before) > room {
+        if !fits || session.size() > before && self.requests.sessions.is_over_limit() {
             self.end_session(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -254,11 +255,19 @@ impl Shard {
             return;
         };
         let topics = &mut call.topics;
-        let topic = *pass.topics.entry(part.topic.clone()).or_insert_with(|| {
-            let name = StrBytes::from_string(part.topic.name.to_string());
-            topics.push((TopicName(name), part.topic.id));
-            topics.len() - 1
-        });
+        // Most partitions follow one of the same topic, and need no lookup.
+        let previous = call.parts.last().map(|previous| previous.topic);
+        let is_same = |(name, id): &(TopicName, Uuid)| {
+            *id == part.topic.id && name.as_str() == &*part.topic.name
+        };
+        let topic = match previous {
+            Some(previous) if is_same(&topics[previous]) => previous,
+            Some(_) | None => *pass.topics.entry(part.topic.clone()).or_insert_with(|| {
+                let name = StrBytes::from_string(part.topic.name.to_string());
+                topics.push((TopicName(name), part.topic.id));
+                topics.len() - 1
+            }),
+        };
         let new = Place(call.parts.len() as u32);
         let place = *pass.places.entry(id).or_insert(new);
         if place == new {
@@ -310,8 +319,7 @@ impl Shard {
         let Some(session) = self.requests.sessions.get_mut(id) else {
             return;
         };
-        let homes = streams.into_iter().map(|stream| (from, stream));
-        let changed: Vec<PartId> = homes.filter_map(|home| session.changed(home)).collect();
+        let changed = session.changed(from, &streams);
         for token in session.calls.clone() {
             self.look_again(token, &changed);
         }

@@ -4,28 +4,26 @@
 //! Plain state, without I/O. The cost of a fetch follows the number of changed partitions: the
 //! owners watch the others, and a request does not touch them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::base::limits::{
     FETCH_SESSION_IDLE, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
 };
-use crate::base::{ShardId, Ticks};
+use crate::base::{IdMap, ShardId, Ticks};
 use crate::cluster::Uuid;
 use crate::journal::StreamId;
 use crate::shard::timers::Token;
 use crate::wire::ErrorCode;
 
+use super::slab::{PartId, Slab};
+
 /// `session_id` on the wire; never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub i32);
 
-/// Names a partition within its session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PartId(pub u32);
-
 /// A topic as the client names it: by name up to version 12, by id from 13 on.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionTopic {
     pub name: Arc<str>,
     pub id: Uuid,
@@ -79,15 +77,18 @@ pub struct Session {
     last_used: Ticks,
     /// Its fetches in flight.
     pub calls: Vec<Token>,
-    parts: HashMap<PartId, SessionPart>,
+    parts: Slab<SessionPart>,
     /// The partitions that its first request names, until all of that is read.
     expected: usize,
-    by_name: HashMap<(Arc<SessionTopic>, i32), PartId>,
-    by_stream: HashMap<(ShardId, StreamId), PartId>,
+    /// By topic and index; topics without partitions are left out. Trees, because the client
+    /// chooses the keys and mostly names them in order.
+    by_name: BTreeMap<Arc<SessionTopic>, BTreeMap<i32, PartId>>,
+    by_stream: IdMap<(ShardId, StreamId), PartId>,
+    /// Every shard that a partition was read from.
+    owners: BTreeSet<ShardId>,
     /// The partitions that the next fetch reads, in round-robin order.
     turns: BTreeMap<u64, PartId>,
     next_turn: u64,
-    next_part: u32,
 }
 
 impl Session {
@@ -98,22 +99,20 @@ impl Session {
             created: now,
             last_used: now,
             calls: Vec::new(),
-            parts: HashMap::new(),
+            parts: Slab::default(),
             expected: 0,
-            by_name: HashMap::new(),
-            by_stream: HashMap::new(),
+            by_name: BTreeMap::new(),
+            by_stream: IdMap::default(),
+            owners: BTreeSet::new(),
             turns: BTreeMap::new(),
             next_turn: 0,
-            next_part: 0,
         }
     }
 
     /// So many partitions will be added, over several turns. They have their room from now on, and
-    /// no map grows meanwhile: that would take milliseconds at once.
+    /// no hash map grows meanwhile: that would take milliseconds at once.
     fn expect(&mut self, size: usize) {
         self.expected = size;
-        self.parts.reserve(size);
-        self.by_name.reserve(size);
         self.by_stream.reserve(size);
     }
 
@@ -132,14 +131,15 @@ impl Session {
     }
 
     pub fn get(&self, part: PartId) -> Option<&SessionPart> {
-        self.parts.get(&part)
+        self.parts.get(part)
     }
 
     /// Adds a partition or updates its position; the next fetch reads it. False: the session is
     /// full.
     pub fn put(&mut self, topic: &Arc<SessionTopic>, index: i32, position: Position) -> bool {
-        if let Some(part) = self.by_name.get(&(topic.clone(), index)).copied() {
-            if let Some(known) = self.parts.get_mut(&part) {
+        let indexes = self.by_name.get(topic);
+        if let Some(&part) = indexes.and_then(|indexes| indexes.get(&index)) {
+            if let Some(known) = self.parts.get_mut(part) {
                 known.position = position;
             }
             self.touch(part);
@@ -148,9 +148,6 @@ impl Session {
         if self.parts.len() >= FETCH_SESSION_PARTITIONS_MAX {
             return false;
         }
-        let part = PartId(self.next_part);
-        self.next_part += 1;
-        self.by_name.insert((topic.clone(), index), part);
         let new = SessionPart {
             topic: topic.clone(),
             index,
@@ -160,16 +157,21 @@ impl Session {
             turn: None,
             is_stale: false,
         };
-        self.parts.insert(part, new);
+        let part = self.parts.insert(new);
+        let indexes = self.by_name.entry(topic.clone()).or_default();
+        indexes.insert(index, part);
         self.touch(part);
         true
     }
 
     /// Removes a partition. Returns where it may be watched.
     pub fn forget(&mut self, topic: &SessionTopic, index: i32) -> Option<(ShardId, StreamId)> {
-        let key = (Arc::new(topic.clone()), index);
-        let part = self.by_name.remove(&key)?;
-        let known = self.parts.remove(&part)?;
+        let indexes = self.by_name.get_mut(topic)?;
+        let part = indexes.remove(&index)?;
+        if indexes.is_empty() {
+            self.by_name.remove(topic);
+        }
+        let known = self.parts.remove(part)?;
         if let Some(turn) = known.turn {
             self.turns.remove(&turn);
         }
@@ -180,37 +182,44 @@ impl Session {
 
     /// Notes where a partition is read from. Its owner is about to be asked.
     pub fn settle_home(&mut self, part: PartId, home: (ShardId, StreamId)) {
-        let Some(known) = self.parts.get_mut(&part) else {
+        let Some(known) = self.parts.get_mut(part) else {
             return;
         };
         known.is_stale = false;
-        if let Some(before) = known.home.replace(home).filter(|before| *before != home) {
+        if known.home == Some(home) {
+            return;
+        }
+        if let Some(before) = known.home.replace(home) {
             self.by_stream.remove(&before);
         }
         self.by_stream.insert(home, part);
+        self.owners.insert(home.0);
     }
 
-    /// A watched stream has changed: the next fetch reads it.
-    pub fn changed(&mut self, home: (ShardId, StreamId)) -> Option<PartId> {
-        let part = self.by_stream.get(&home).copied()?;
-        if let Some(known) = self.parts.get_mut(&part) {
-            known.is_stale = true;
+    /// Watched streams have changed: the next fetch reads them. Returns their partitions.
+    pub fn changed(&mut self, owner: ShardId, streams: &[StreamId]) -> Vec<PartId> {
+        // All lookups come first, so that their cache misses overlap.
+        let find = |stream: &StreamId| self.by_stream.get(&(owner, *stream)).copied();
+        let parts: Vec<PartId> = streams.iter().filter_map(find).collect();
+        for &part in &parts {
+            if let Some(known) = self.parts.get_mut(part) {
+                known.is_stale = true;
+            }
+            self.touch(part);
         }
-        self.touch(part);
-        Some(part)
+        parts
     }
 
     /// Up to `most` partitions to read, in order, from the key `from` on; and the key to continue
     /// with.
     pub fn due(&self, from: u64, most: usize) -> (Vec<PartId>, u64) {
-        let turns: Vec<(u64, PartId)> = self
-            .turns
-            .range(from..)
-            .take(most)
-            .map(|(turn, part)| (*turn, *part))
-            .collect();
-        let next = turns.last().map_or(from, |(turn, _)| turn + 1);
-        (turns.into_iter().map(|(_, part)| part).collect(), next)
+        let mut next = from;
+        let mut parts = Vec::with_capacity(most.min(self.turns.len()));
+        for (turn, part) in self.turns.range(from..).take(most) {
+            next = turn + 1;
+            parts.push(*part);
+        }
+        (parts, next)
     }
 
     /// There are partitions to read from the key `from` on.
@@ -222,7 +231,7 @@ impl Session {
     /// that sent records, or failed, go to the end of the order, so that no limit starves others.
     /// Errors are included every time, as in Kafka, so that the client also learns when they end.
     pub fn tell(&mut self, part: PartId, seen: Seen) -> bool {
-        let Some(known) = self.parts.get_mut(&part) else {
+        let Some(known) = self.parts.get_mut(part) else {
             return false;
         };
         let facts = (seen.high_watermark, seen.log_start);
@@ -243,7 +252,7 @@ impl Session {
 
     /// The next fetch reads it.
     pub fn touch(&mut self, part: PartId) {
-        if let Some(known) = self.parts.get_mut(&part)
+        if let Some(known) = self.parts.get_mut(part)
             && known.turn.is_none()
         {
             known.turn = Some(self.next_turn);
@@ -254,10 +263,7 @@ impl Session {
 
     /// The shards that may watch partitions of it.
     pub fn homes(&self) -> Vec<ShardId> {
-        let mut shards: Vec<ShardId> = self.by_stream.keys().map(|(shard, _)| *shard).collect();
-        shards.sort_unstable();
-        shards.dedup();
-        shards
+        self.owners.iter().copied().collect()
     }
 }
 
@@ -282,8 +288,16 @@ impl Sessions {
 
     /// How many more partitions the sessions of this shard may have in total.
     pub fn room(&self) -> usize {
-        let taken: usize = self.open.values().map(Session::size).sum();
-        FETCH_SESSION_PARTITIONS_PER_SHARD_MAX.saturating_sub(taken)
+        FETCH_SESSION_PARTITIONS_PER_SHARD_MAX.saturating_sub(self.partitions())
+    }
+
+    /// True if the sessions have more partitions than a shard may keep.
+    pub fn is_over_limit(&self) -> bool {
+        self.partitions() > FETCH_SESSION_PARTITIONS_PER_SHARD_MAX
+    }
+
+    fn partitions(&self) -> usize {
+        self.open.values().map(Session::size).sum()
     }
 
     pub fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {

@@ -24,12 +24,19 @@ fn session_of(parts: i32) -> Session {
     session
 }
 
+fn slot(slot: u32) -> PartId {
+    PartId {
+        slot,
+        generation: 0,
+    }
+}
+
 fn due(session: &Session) -> Vec<u32> {
     session
         .due(0, 100)
         .0
         .into_iter()
-        .map(|part| part.0)
+        .map(|part| part.slot)
         .collect()
 }
 
@@ -46,23 +53,23 @@ fn what_was_told_and_has_not_changed_is_neither_looked_at_nor_told_again() {
     let mut session = session_of(3);
 
     let first: Vec<bool> = (0..3)
-        .map(|part| session.tell(PartId(part), NOTHING))
+        .map(|part| session.tell(slot(part), NOTHING))
         .collect();
 
     assert_eq!(first, [true; 3], "all are new to the client");
     assert_eq!(due(&session), [0; 0]);
-    assert!(!session.tell(PartId(1), NOTHING));
+    assert!(!session.tell(slot(1), NOTHING));
     let moved = Seen {
         high_watermark: 5,
         ..NOTHING
     };
-    assert!(session.tell(PartId(1), moved));
-    assert!(!session.tell(PartId(1), moved));
+    assert!(session.tell(slot(1), moved));
+    assert!(!session.tell(slot(1), moved));
     let trimmed = Seen {
         log_start: 2,
         ..moved
     };
-    assert!(session.tell(PartId(1), trimmed));
+    assert!(session.tell(slot(1), trimmed));
 }
 
 #[test]
@@ -77,10 +84,10 @@ fn those_that_sent_records_go_behind_those_that_had_no_room() {
         ..NOTHING
     };
 
-    assert!(session.tell(PartId(0), sent));
-    session.tell(PartId(1), sent);
-    session.tell(PartId(2), no_room);
-    session.tell(PartId(3), NOTHING);
+    assert!(session.tell(slot(0), sent));
+    session.tell(slot(1), sent);
+    session.tell(slot(2), no_room);
+    session.tell(slot(3), NOTHING);
 
     assert_eq!(due(&session), [2, 0, 1]);
 }
@@ -94,13 +101,13 @@ fn an_error_is_told_every_time_and_so_is_its_end() {
         log_start: -1,
         ..NOTHING
     };
-    session.tell(PartId(0), NOTHING);
-    session.touch(PartId(0));
+    session.tell(slot(0), NOTHING);
+    session.touch(slot(0));
 
-    assert!(session.tell(PartId(0), failed));
-    assert!(session.tell(PartId(0), failed));
+    assert!(session.tell(slot(0), failed));
+    assert!(session.tell(slot(0), failed));
     assert_eq!(due(&session), [0]);
-    assert!(session.tell(PartId(0), NOTHING));
+    assert!(session.tell(slot(0), NOTHING));
     assert_eq!(due(&session), [0; 0]);
 }
 
@@ -109,14 +116,14 @@ fn a_change_brings_a_partition_back_and_a_forgotten_one_never_comes_back() {
     let mut session = session_of(2);
     let home = |stream| (ShardId(1), StreamId(stream));
     for part in 0..2 {
-        session.settle_home(PartId(part), home(u64::from(part)));
-        session.tell(PartId(part), NOTHING);
+        session.settle_home(slot(part), home(u64::from(part)));
+        session.tell(slot(part), NOTHING);
     }
 
-    assert_eq!(session.changed(home(1)), Some(PartId(1)));
+    assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), [slot(1)]);
     assert_eq!(due(&session), [1]);
     assert_eq!(session.forget(&topic("t"), 1), Some(home(1)));
-    assert_eq!(session.changed(home(1)), None);
+    assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), []);
     assert_eq!(due(&session), [0; 0]);
     assert_eq!(session.len(), 1);
     assert_eq!(session.homes(), [ShardId(1)]);
@@ -126,14 +133,14 @@ fn a_change_brings_a_partition_back_and_a_forgotten_one_never_comes_back() {
 fn what_changed_after_it_was_read_stays_due_whatever_a_reply_tells_of_it() {
     let mut session = session_of(1);
     let home = (ShardId(1), StreamId(0));
-    session.settle_home(PartId(0), home);
+    session.settle_home(slot(0), home);
 
-    session.changed(home);
-    session.tell(PartId(0), NOTHING);
+    session.changed(home.0, &[home.1]);
+    session.tell(slot(0), NOTHING);
     assert_eq!(due(&session), [0]);
 
-    session.settle_home(PartId(0), home);
-    session.tell(PartId(0), NOTHING);
+    session.settle_home(slot(0), home);
+    session.tell(slot(0), NOTHING);
     assert_eq!(due(&session), [0; 0]);
 }
 
