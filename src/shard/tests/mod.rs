@@ -30,6 +30,7 @@ mod relaxed;
 mod renewals;
 mod retention;
 mod sessions;
+mod sessions_random;
 mod share_lag;
 pub mod shares;
 mod steering;
