@@ -288,11 +288,12 @@ impl Metadata {
             return Err(Refusal::IdTaken);
         }
         let config = TopicConfig::from_overrides(configs).map_err(Refusal::InvalidConfig)?;
+        let is_relaxed = self.is_relaxed(name, configs, &config);
         let topic = Topic {
             name: name.into(),
             id,
             overrides: configs.clone(),
-            runs: vec![self.new_run(0, partitions, placement, self.is_relaxed(name, &config))?],
+            runs: vec![self.new_run(0, partitions, placement, is_relaxed)?],
             config: Arc::new(config),
         };
         Ok(ChangeKind::Topic {
@@ -309,7 +310,7 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.known(id)?);
         let from = topic.partition_count();
-        let is_relaxed = self.is_relaxed(&topic.name, &topic.config);
+        let is_relaxed = self.is_topic_relaxed(&topic);
         let run = self.new_run(from, total, placement, is_relaxed)?;
         let mut sets = run.sets.iter().filter_map(|id| self.set(*id));
         if sets.any(|set| set.kind != topic.with_own_minimum(&set.kind, set.nodes.len())) {

@@ -19,25 +19,29 @@ use super::minimum::TOPICS_MOVED_MAX;
 use super::replicas::ReplicaSet;
 use super::replicate::RELAXED_LEVEL;
 use super::topic::{PartitionPlace, Topic};
-use crate::log::TopicConfig;
+use crate::log::{Overrides, TopicConfig};
 
 impl Metadata {
-    /// Returns whether a topic with these configs of its own belongs in relaxed sets. The brokers'
-    /// defaults do not count, as they can differ from node to node.
-    pub(super) fn is_relaxed(&self, topic: &str, config: &TopicConfig) -> bool {
-        config.flush_within(0).is_some()
+    /// Returns whether a topic belongs in relaxed sets, by its own configs or by the defaults of
+    /// any node. `config` is made of `own` alone.
+    pub(super) fn is_relaxed(&self, topic: &str, own: &Overrides, config: &TopicConfig) -> bool {
+        let is_default = self.members.facts.values().any(|it| it.relaxes_by_default);
+        (config.flush_within(0).is_some() || is_default && !own.contains_key("flush.messages"))
             && !INTERNAL_TOPICS.contains(&topic)
             && self.level() >= RELAXED_LEVEL
+    }
+
+    pub(super) fn is_topic_relaxed(&self, topic: &Topic) -> bool {
+        self.is_relaxed(&topic.name, &topic.overrides, &topic.config)
     }
 
     /// Returns whether the partitions that `command` creates belong in relaxed sets.
     pub(crate) fn creates_relaxed(&self, command: &Command) -> bool {
         match command {
-            Command::CreateTopic { name, configs, .. } => {
-                TopicConfig::from_overrides(configs).is_ok_and(|it| self.is_relaxed(name, &it))
-            }
+            Command::CreateTopic { name, configs, .. } => TopicConfig::from_overrides(configs)
+                .is_ok_and(|it| self.is_relaxed(name, configs, &it)),
             Command::CreatePartitions { id, .. } => {
-                (self.topic_by_id(*id)).is_some_and(|it| self.is_relaxed(&it.name, &it.config))
+                (self.topic_by_id(*id)).is_some_and(|it| self.is_topic_relaxed(it))
             }
             _ => false,
         }
@@ -47,7 +51,7 @@ impl Metadata {
     pub(crate) fn durability_changes(&self) -> Vec<Command> {
         let has_relaxed_sets = self.sets().any(|set| set.is_relaxed);
         let must_move = |topic: &&Arc<Topic>| {
-            let is_relaxed = self.is_relaxed(&topic.name, &topic.config);
+            let is_relaxed = self.is_topic_relaxed(topic);
             let differs = |id| self.set(id).is_some_and(|set| set.is_relaxed != is_relaxed);
             let mut sets = topic.runs.iter().flat_map(|run| run.set_counts());
             (is_relaxed || has_relaxed_sets) && sets.any(|(id, count)| count > 0 && differs(id))
@@ -60,7 +64,7 @@ impl Metadata {
 
     pub(super) fn apply_durability(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.known(id)?);
-        let is_relaxed = self.is_relaxed(&topic.name, &topic.config);
+        let is_relaxed = self.is_topic_relaxed(&topic);
         let mut sets = Vec::new();
         let mut places: Vec<PartitionPlace> = topic.partitions().collect();
         for place in &mut places {

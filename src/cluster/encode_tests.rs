@@ -110,6 +110,7 @@ pub(in crate::cluster) fn replicated_world() -> (Metadata, Vec<Change>) {
             room: (node == NodeId(2)).then_some(3),
             level: MOVING_LEVEL,
             rack: None,
+            relaxes_by_default: false,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

@@ -85,6 +85,7 @@ mod tests {
             room: None,
             level,
             rack: None,
+            relaxes_by_default: false,
         });
         let ended = metadata.member(node).map(|known| known.process);
         let found = Findings {

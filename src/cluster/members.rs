@@ -56,6 +56,9 @@ pub struct NodeFacts {
     /// `broker.rack`. An older version ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
+    /// The node's defaults for `flush.messages` and `flush.ms` make topics relaxed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relaxes_by_default: bool,
 }
 
 /// Nodes and sets as they are from now on; those that are not named stay as they were.

@@ -50,6 +50,7 @@ impl World {
             room: None,
             level: 1,
             rack: None,
+            relaxes_by_default: false,
         });
         let found = found.clone();
         self.metadata

@@ -28,6 +28,7 @@ fn metadata(level: u16) -> Metadata {
             room: None,
             level,
             rack: None,
+            relaxes_by_default: false,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

@@ -176,6 +176,7 @@ mod tests {
             room: None,
             level: 0,
             rack: None,
+            relaxes_by_default: false,
         })
     }
 

@@ -62,6 +62,7 @@ impl World {
             room: None,
             level: LEVEL,
             rack: None,
+            relaxes_by_default: false,
         };
         change(&mut facts);
         let (facts, found) = (Arc::new(facts), Findings::default());

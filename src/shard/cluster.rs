@@ -203,6 +203,7 @@ impl Shard {
             room: self.least_room(),
             level: LEVEL,
             rack: self.config.rack().map(str::to_owned),
+            relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
         });
         Command::EnrollNode {
             node: self.config.node,

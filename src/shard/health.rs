@@ -164,7 +164,13 @@ impl Shard {
             // An older node that decided did not take the level over.
             let is_told = (&own.troubled, own.room) == (&told.0, told.1) && own.level == LEVEL;
             let has_listeners = own.listeners == self.registered_listeners(&config);
-            (own.process, own.state, is_told && has_listeners)
+            let has_default =
+                own.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
+            (
+                own.process,
+                own.state,
+                is_told && has_listeners && has_default,
+            )
         });
         let Some(nodes) = &mut self.nodes else {
             return;

@@ -110,8 +110,8 @@ def read(cluster, topic):
 
 def change_minimum(cluster, dice):
     admin = AdminClient(settings(cluster))
-    entry = ConfigEntry("min.insync.replicas", dice.choice("12"),
-                        incremental_operation=AlterConfigOpType.SET)
+    key, values = dice.choice([("min.insync.replicas", "12"), ("flush.messages", ["1", "1000"])])
+    entry = ConfigEntry(key, dice.choice(values), incremental_operation=AlterConfigOpType.SET)
     topic = ConfigResource("topic", dice.choice([PLAIN, TRANSACTIONAL]), incremental_configs=[entry])
     cluster.await_healthy()
     admin.incremental_alter_configs([topic])[topic].result(TIMEOUT_S)

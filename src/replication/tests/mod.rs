@@ -196,6 +196,7 @@ impl Cluster {
             room: None,
             level: crate::cluster::LEVEL,
             rack: None,
+            relaxes_by_default: false,
         });
         let damaged = Vec::new();
         let found = Findings { damaged, ended };

@@ -142,6 +142,7 @@ mod tests {
                 room: None,
                 level,
                 rack: None,
+                relaxes_by_default: false,
             });
             let found = Findings::default();
             let enrolled = known.apply(&Command::EnrollNode { node, facts, found });

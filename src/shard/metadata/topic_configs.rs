@@ -37,6 +37,11 @@ impl TopicConfigs {
         }
     }
 
+    /// Returns whether a topic without configs of its own is relaxed.
+    pub fn relax_by_default(&self) -> bool {
+        self.plain.flush_within(0).is_some()
+    }
+
     /// The effective configuration of `topic`.
     pub fn of(&self, topic: &Topic) -> Arc<TopicConfig> {
         if self.defaults.is_empty() {

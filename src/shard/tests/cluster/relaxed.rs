@@ -9,9 +9,10 @@ use crate::base::plant::plant;
 use crate::base::random::Random;
 use crate::base::scale::scale_down;
 use crate::base::{ShardId, Span};
+use crate::groups::OFFSETS_TOPIC;
 use crate::runtime::sim::DiskFaults;
 use crate::shard::tests::configs::{SET, TOPIC, edit_of};
-use crate::shard::tests::{batch_of, fetch_of, produce_of, values_in};
+use crate::shard::tests::{batch_of, creation, fetch_of, produce_of, values_in};
 
 /// Each of the two partitions has the flushed record "old".
 fn start(seed: u64) -> Cluster {
@@ -82,6 +83,27 @@ fn a_change_of_the_config_moves_the_topic_between_relaxed_and_flushed_sets() {
 
     check(&mut cluster, 0, &["old", "1", "500", "1"]);
     assert!(!is_acknowledged(&mut cluster, -1));
+}
+
+#[test]
+fn a_default_of_the_brokers_relaxes_new_topics_that_do_not_ask_to_be_flushed() {
+    let mut cluster = Cluster::down(5, 1);
+    let default = ("log.flush.interval.messages", "1000".to_owned());
+    cluster.broker_configs.push(default);
+    (0..cluster.nodes).for_each(|node| cluster.boot(node));
+    cluster.until_whole();
+
+    for (topic, configs, is_relaxed) in [
+        ("plain", &[][..], true),
+        ("flushed", &[("flush.messages", "1")], false),
+        (OFFSETS_TOPIC, &[], false),
+    ] {
+        cluster.ask(0, &creation(topic, 1, configs), 7);
+
+        let id = cluster.place(topic, 0).set.expect("it is replicated");
+        let set = cluster.metadata(0).and_then(|known| known.set(id));
+        assert_eq!(set.map(|it| it.is_relaxed), Some(is_relaxed), "{topic}");
+    }
 }
 
 /// The leader loses its page cache, and returns long before the other eligible replica.
