@@ -34,6 +34,7 @@ pub struct Field {
     /// cache; `kafka-flushed`, with flush.messages=1, acknowledged from the disk as Thalweg does;
     /// `thalweg-relaxed`, with Kafka's flush.messages, acknowledged before the flush as Kafka does;
     /// `thalweg-node`, with listener.layout=node, so that what other shards own goes over the mesh;
+    /// `thalweg-auto`, with listener.layout=auto, which also steers the clients of a cluster;
     /// `thalweg-ports`, with listener.layout=ports, a port per shard, and no connection moves. Or
     /// NAME=HOST:PORT, any broker that speaks Kafka without TLS and runs already, anywhere (of a
     /// cluster also several addresses, with commas): topics
@@ -183,9 +184,11 @@ impl Field {
     fn started(&self, rival: Rival) -> Result<Contender, String> {
         let name = rival.name();
         match rival {
-            Rival::Thalweg | Rival::ThalwegNode | Rival::ThalwegPorts | Rival::ThalwegRelaxed => {
-                self.thalweg(name, self.cores, rival)
-            }
+            Rival::Thalweg
+            | Rival::ThalwegNode
+            | Rival::ThalwegPorts
+            | Rival::ThalwegAuto
+            | Rival::ThalwegRelaxed => self.thalweg(name, self.cores, rival),
             Rival::Kafka => self.kafka(name, false),
             Rival::KafkaFlushed => self.kafka(name, true),
         }
@@ -294,6 +297,7 @@ impl Field {
                 layout: match variant {
                     Rival::ThalwegNode => Some("node"),
                     Rival::ThalwegPorts => Some("ports"),
+                    Rival::ThalwegAuto => Some("auto"),
                     _ => None,
                 },
                 is_relaxed: variant == Rival::ThalwegRelaxed,

@@ -19,6 +19,7 @@ pub enum Rival {
     ThalwegNode,
     ThalwegPorts,
     ThalwegRelaxed,
+    ThalwegAuto,
 }
 
 /// What may be asked for by its name alone.
@@ -28,6 +29,7 @@ const RIVALS: [Rival; 5] = [
     Rival::ThalwegNode,
     Rival::ThalwegPorts,
     Rival::ThalwegRelaxed,
+    Rival::ThalwegAuto,
 ];
 
 impl Rival {
@@ -39,6 +41,7 @@ impl Rival {
             Self::ThalwegNode => "thalweg-node",
             Self::ThalwegPorts => "thalweg-ports",
             Self::ThalwegRelaxed => RELAXED,
+            Self::ThalwegAuto => "thalweg-auto",
         }
     }
 }

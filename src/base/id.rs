@@ -60,6 +60,11 @@ impl NodeId {
         u16::try_from(own).ok().map(Self)
     }
 
+    /// Returns the node of a broker id. Unlike `named_by`, it takes 1 for a shard of node 0.
+    pub(crate) fn of_broker(id: i32) -> Option<Self> {
+        u16::try_from(id.div_euclid(1000)).ok().map(Self)
+    }
+
     /// Resolves a number that a person typed: it is the broker id of a node if `exists` holds for
     /// that node and not for the number itself.
     #[must_use]

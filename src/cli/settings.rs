@@ -217,7 +217,7 @@ fn be_one_of(
         return Err(wrong_usage("--peers", words));
     }
     if nodes > 1 && broker.given("listener.layout").is_none() {
-        // Clients choose among nodes, not among their shards.
+        // Programs that count brokers or compare their ids have always seen the nodes.
         let set = config_file::set(broker, "listener.layout", "node");
         set.map_err(|words| wrong_usage("--peers", &words))?;
     }

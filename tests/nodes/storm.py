@@ -108,7 +108,7 @@ def read(cluster, topic):
     return values
 
 
-def change_minimum(cluster, dice):
+def change_config(cluster, dice):
     admin = AdminClient(settings(cluster))
     key, values = dice.choice([("min.insync.replicas", "12"), ("flush.messages", ["1", "1000"])])
     entry = ConfigEntry(key, dice.choice(values), incremental_operation=AlterConfigOpType.SET)
@@ -121,7 +121,7 @@ def inject(cluster, fault, dice):
     node, duration = dice.choice(cluster.nodes), dice.uniform(0, 2)
     print(f"{fault}: node {node} for {duration:.1f} s", flush=True)
     if fault == "minimum":
-        change_minimum(cluster, dice)
+        change_config(cluster, dice)
     elif fault == "pause":
         cluster.processes[node].send_signal(signal.SIGSTOP)
         time.sleep(duration + 1)

@@ -58,10 +58,16 @@ impl Shard {
     }
 
     /// None: nobody leads it now, as far as is known here.
-    fn leader_of(&self, name: &str, id: Uuid, index: i32) -> Option<LeaderAndEpoch> {
+    fn leader_of(
+        &self,
+        client: ConnectionId,
+        name: &str,
+        id: Uuid,
+        index: i32,
+    ) -> Option<LeaderAndEpoch> {
         let topic = self.find_topic(name, id).ok()?;
         let place = self.find_partition(topic, index).ok()?;
-        let seen = self.seen(place, false);
+        let seen = self.seen(place, self.sees_shards(client));
         (seen.leader >= 0).then_some(LeaderAndEpoch {
             broker_id: seen.leader,
             epoch: seen.epoch,
@@ -82,7 +88,9 @@ impl Shard {
                 if partition.error_code != ErrorCode::NotLeaderOrFollower.code() {
                     continue;
                 }
-                if let Some(leader) = self.leader_of(&topic.name, topic.topic_id, partition.index) {
+                if let Some(leader) =
+                    self.leader_of(connection, &topic.name, topic.topic_id, partition.index)
+                {
                     leaders.insert(leader.broker_id);
                     partition.current_leader = LeaderIdAndEpoch::default()
                         .with_leader_id(leader.broker_id.into())
@@ -117,7 +125,8 @@ impl Shard {
             let id = Uuid::from_bytes(topic.id);
             for partition in &mut topic.partitions {
                 if partition.error == ErrorCode::NotLeaderOrFollower {
-                    partition.current_leader = self.leader_of(&topic.name, id, partition.index);
+                    partition.current_leader =
+                        self.leader_of(connection, &topic.name, id, partition.index);
                     leaders.extend(partition.current_leader.map(|leader| leader.broker_id));
                 }
             }
@@ -140,7 +149,7 @@ impl Shard {
         connection: ConnectionId,
         brokers: BTreeSet<i32>,
     ) -> impl Iterator<Item = (i32, Endpoint)> {
-        let reach = move |id| Some((id, self.reach(connection, NodeId::named_by(id)?)?));
+        let reach = move |id| Some((id, self.reach(connection, NodeId::of_broker(id)?)?));
         brokers.into_iter().filter_map(reach)
     }
 }

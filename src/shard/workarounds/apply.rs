@@ -133,8 +133,9 @@ impl Shard {
 
     /// `Workaround::OmitItselfIfLeftOut`. The last broker is never removed.
     pub(in crate::shard) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
-        if self.metadata.quorum.is_left_out() && brokers.len() > 1 {
-            brokers.retain(|(id, _)| *id != self.config.node.broker_id());
+        let is_other = |(id, _): &(i32, Endpoint)| NodeId::of_broker(*id) != Some(self.config.node);
+        if self.metadata.quorum.is_left_out() && brokers.iter().any(is_other) {
+            brokers.retain(is_other);
         }
     }
 }

@@ -178,7 +178,11 @@ impl Shard {
     ) -> MetadataResponse {
         let mut brokers = self.brokers(context.connection, details.sees_shards);
         if details.delays_leaders {
-            brokers.extend(self.brokers_that(context.connection, Metadata::is_leaving));
+            brokers.extend(self.brokers_that(
+                context.connection,
+                details.sees_shards,
+                Metadata::is_leaving,
+            ));
         }
         if details.omits_itself {
             self.omit_itself_if_left_out(&mut brokers);

@@ -1,10 +1,11 @@
-//! What clients are told of nodes and of a partition's replicas: the shards of a single node, or
-//! the nodes of a cluster.
+//! What clients are told of nodes and of a partition's replicas: one broker for each node, or one
+//! for each of its shards.
 
 use crate::base::{NodeId, ShardId};
 use crate::cluster::{ListenerAddress, Metadata, PartitionPlace};
 use crate::runtime::{ConnectionId, ListenerId};
 use crate::shard::config::address::Endpoint;
+use crate::shard::config::layout::Ids;
 use crate::shard::machine::Shard;
 use crate::wire::StrBytes;
 
@@ -24,6 +25,21 @@ pub struct Seen {
 }
 
 impl Seen {
+    /// Names the shards in place of their nodes. All replicas are on shards of the same number.
+    fn shift_ids(&mut self, by: i32) {
+        let lists = [
+            &mut self.replicas,
+            &mut self.in_sync,
+            &mut self.eligible,
+            &mut self.suspect,
+            &mut self.offline,
+        ];
+        let leader = Some(&mut self.leader).filter(|id| **id >= 0);
+        for id in lists.into_iter().flatten().chain(leader) {
+            *id += by;
+        }
+    }
+
     /// Most nodes do not answer, these among them. What was known of them is old.
     fn miss(&mut self, missed: &[NodeId]) {
         let is_missed = |id: &i32| NodeId::named_by(*id).is_some_and(|it| missed.contains(&it));
@@ -45,6 +61,7 @@ impl Shard {
             if self.metadata.is_cut_off(place) {
                 seen.miss(&self.metadata.quorum.missed);
             }
+            seen.shift_ids(self.ids().of(place.shard, sees_shards) - self.broker_id());
             return seen;
         }
         let id = self.ids().of(place.shard, sees_shards);
@@ -92,7 +109,7 @@ impl Shard {
     ) -> Vec<(i32, Endpoint)> {
         let own = self.endpoint(id);
         if self.nodes.is_some() && self.metadata.known().is_some() {
-            return self.brokers_that(id, Metadata::is_there);
+            return self.brokers_that(id, sees_shards, Metadata::is_there);
         }
         let shards = self.config.shards.len();
         let ids = self.ids().shown(shards, sees_shards);
@@ -107,22 +124,27 @@ impl Shard {
 
     /// Nodes of the cluster that are not there now.
     pub(in crate::shard::api) fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
-        self.brokers_that(id, |known, node| !known.is_there(node))
+        self.brokers_that(id, false, |known, node| !known.is_there(node))
     }
 
-    /// The nodes of a cluster of which this is so, and where this client reaches them.
+    /// The brokers of those nodes of which this is so, and where this client reaches them.
     pub(super) fn brokers_that(
         &self,
         id: ConnectionId,
+        sees_shards: bool,
         is_so: impl Fn(&Metadata, NodeId) -> bool,
     ) -> Vec<(i32, Endpoint)> {
         let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) else {
             return Vec::new();
         };
-        let nodes = known.nodes().map(|(node, _)| node);
-        let nodes = nodes.filter(|node| is_so(known, *node));
-        let all = nodes.filter_map(|node| Some((node.broker_id(), self.reach(id, node)?)));
-        all.collect()
+        let mut brokers = Vec::new();
+        for (node, shards) in known.nodes().filter(|(node, _)| is_so(known, *node)) {
+            if let Some(endpoint) = self.reach(id, node) {
+                let ids = Ids { node, ..self.ids() }.shown(shards.len(), sees_shards);
+                brokers.extend(ids.map(|id| (id, endpoint.clone())));
+            }
+        }
+        brokers
     }
 
     /// Where this client reaches another node. None: the node lacks the client's listener.
@@ -137,7 +159,7 @@ impl Shard {
 
     /// Whether a client on this listener can be told where the broker is.
     pub(super) fn is_reachable(&self, broker: i32, listener: Option<ListenerId>) -> bool {
-        let other = NodeId::named_by(broker).filter(|node| *node != self.config.node);
+        let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         self.nodes.is_none() || other.is_none_or(|node| self.address_of(node, listener).is_some())
     }
 
@@ -153,7 +175,7 @@ impl Shard {
 
     /// The `broker.rack` of the node that has this broker id.
     pub(in crate::shard::api) fn rack_of(&self, broker: i32) -> Option<StrBytes> {
-        let other = NodeId::named_by(broker).filter(|node| *node != self.config.node);
+        let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         let rack = match other.filter(|_| self.nodes.is_some()) {
             Some(node) => self.metadata.known()?.member(node)?.rack.as_deref(),
             None => self.config.rack(),

@@ -40,6 +40,7 @@ mod shares;
 mod snapshots;
 mod stalls;
 mod steady;
+mod steering;
 mod strangers;
 mod streams;
 mod told;

@@ -18,6 +18,9 @@ pub const TOMBSTONES_TOPIC: &str = "tombstones";
 /// How long a pass of the scrub takes, in runs that wait for one.
 pub const SCRUB_INTERVAL: Span = Span::seconds(5);
 
+/// From this seed on, one cluster in four steers its clients. Kept seeds below stay as they were.
+const STEERED_SEEDS_FROM: u64 = 1_700_000;
+
 /// How disks lose data in a run. Each kind leaves one good copy of every record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskLoss {
@@ -190,6 +193,11 @@ impl Scenario {
             cluster
                 .broker_configs
                 .push(("log.scrub.interval.ms", interval));
+        }
+        if seed >= STEERED_SEEDS_FROM && Random::with_seed(seed).fork(24).one_in(4) {
+            cluster
+                .broker_configs
+                .push(("listener.layout", "core".to_owned()));
         }
         for (from, to) in pairs(self.nodes()) {
             cluster.net.set_link(from, to, self.usual_speed(random));
