@@ -23,7 +23,7 @@ pub enum Rival {
 }
 
 /// What may be asked for by its name alone.
-const RIVALS: [Rival; 5] = [
+const RIVALS: [Rival; 6] = [
     Rival::Kafka,
     Rival::KafkaFlushed,
     Rival::ThalwegNode,

@@ -2,7 +2,7 @@
 
     storm.py THALWEG FOLDER [--nodes 5] [--seconds 20] [--seed N]
 
-Nodes are killed, stopped, paused and emptied, and the topics' minimum ISR changes. At the end every
+Nodes are killed, stopped, paused and emptied, and the topics' configs change. At the end every
 acknowledged record is at its offset, once and in order; exactly the committed transactions are
 read; the replicas are equal; and no node has logged an error while all disks were sound.
 """
@@ -120,7 +120,7 @@ def change_config(cluster, dice):
 def inject(cluster, fault, dice):
     node, duration = dice.choice(cluster.nodes), dice.uniform(0, 2)
     print(f"{fault}: node {node} for {duration:.1f} s", flush=True)
-    if fault == "minimum":
+    if fault == "config":
         change_config(cluster, dice)
     elif fault == "pause":
         cluster.processes[node].send_signal(signal.SIGSTOP)
@@ -165,7 +165,7 @@ def main():
     given = parser.parse_args()
     print(f"seed {given.seed}")
     dice, stop = random.Random(given.seed), threading.Event()
-    faults = ["kill", "stop", "pause", "kill all", "minimum"]
+    faults = ["kill", "stop", "pause", "kill all", "config"]
     cluster = Cluster(given.thalweg, given.folder, given.nodes, ["--shards", "2"])
     with cluster, ThreadPoolExecutor() as pool:
         cluster.await_healthy()

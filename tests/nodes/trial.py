@@ -1,7 +1,7 @@
 """Three nodes under load of real clients, and what befalls them.
 
 trial.py FOLDER THALWEG [--kafka JARS] [--only FAULT,...] [--others N] [--earlier THALWEG]
-         [--shards N] [--idle SECONDS] [--transactions NAME=WRITER]...
+         [--shards N] [--override KEY=VALUE]... [--idle SECONDS] [--transactions NAME=WRITER]...
          READER NAME=WRITER...
 
 READER and each WRITER are commands that take the arguments of reader.py and writer.py in
@@ -301,6 +301,7 @@ def main():
     parser.add_argument("--only", metavar="FAULT,...")
     parser.add_argument("--others", metavar="N", type=int, default=0)
     parser.add_argument("--shards", metavar="N", type=int, default=1)
+    parser.add_argument("--override", action="append", default=[], metavar="KEY=VALUE")
     parser.add_argument("--idle", metavar="SECONDS", type=float)
     given = parser.parse_args()
     commands, transactions = named(given.writers), named(given.transactions)
@@ -311,7 +312,7 @@ def main():
     if given.earlier:
         faults = [upgraded]
     clusters = [Thalweg(f"{given.folder}/thalweg", given.thalweg, earlier=given.earlier,
-                        shards=given.shards)]
+                        shards=given.shards, overrides=given.override)]
     if given.kafka:
         clusters.append(Kafka(f"{given.folder}/kafka", given.thalweg, given.kafka))
     machines.build()
