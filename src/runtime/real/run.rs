@@ -170,14 +170,7 @@ fn plan<M: Machine>(
     zero_copy: ZeroCopyMode,
     mut config: Config,
 ) -> Result<Plans<M>, RunError> {
-    if config.cores.is_empty() || config.shards.is_empty() {
-        return Err(RunError::Config(
-            "at least one core and one shard are needed",
-        ));
-    }
-    if !config.listeners.fits(config.shards.len()) {
-        return Err(RunError::Config("every shard needs a port, and no other"));
-    }
+    check_shape(&config)?;
     // A core without a shard would have nothing to do.
     let cores = config.cores.len().min(config.shards.len());
     let (shards, seats) = seated(&config, cores)?;
@@ -225,6 +218,18 @@ fn plan<M: Machine>(
         });
     }
     Ok((plans, doors))
+}
+
+fn check_shape(config: &Config) -> Result<(), RunError> {
+    if config.cores.is_empty() || config.shards.is_empty() {
+        return Err(RunError::Config(
+            "at least one core and one shard are needed",
+        ));
+    }
+    if !config.listeners.fits(config.shards.len()) {
+        return Err(RunError::Config("every shard needs a port, and no other"));
+    }
+    Ok(())
 }
 
 /// The shards of each core, and where each is found.
