@@ -196,3 +196,28 @@ fn an_address_that_others_reach_and_a_port_that_is_taken_are_refused_with_advice
     assert!(!data_dir.exists(), "nothing is left behind");
     drop(held);
 }
+
+#[test]
+fn doctor_reads_the_flush_rate_from_the_metrics() {
+    let scratch = Scratch::new("metrics-doctor");
+    let (broker, at) = start(&scratch);
+    let doctor = || {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_thalweg"));
+        command.args([
+            "doctor",
+            "--listen",
+            "localhost:0",
+            "--metrics",
+            &at.to_string(),
+        ]);
+        let output = command.arg("--data-dir").arg(scratch.path("data")).output();
+        String::from_utf8(output.expect("it runs").stdout).expect("text")
+    };
+
+    wait_for("the finding", || {
+        doctor().contains("not paced; write stalls").then_some(())
+    });
+    assert_eq!(broker.stop().0, Some(0));
+
+    assert!(doctor().contains(&format!("unknown, from {at}")));
+}
