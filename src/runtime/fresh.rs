@@ -25,8 +25,8 @@ use crate::base::ByteCount;
 use crate::base::limits::{FRAME_BYTES_MAX, READY_BYTES_MAX};
 
 /// Pieces that are made ready at once.
-const SLAB_PIECES: usize = 8;
-const SLAB_BYTES: usize = SLAB_PIECES * HUGE;
+pub(super) const SLAB_PIECES: usize = 8;
+pub(super) const SLAB_BYTES: usize = SLAB_PIECES * HUGE;
 
 /// How long a pool may leave its spare unused.
 const SPARE_WAIT: Duration = Duration::from_secs(2);

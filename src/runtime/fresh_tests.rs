@@ -93,6 +93,40 @@ fn whoever_is_in_haste_goes_first_and_hurries_what_was_asked_for_before() {
     assert_eq!(work.first(), Some(0));
 }
 
+/// Takes so many pieces at once and gives them back. Returns their addresses, sorted.
+fn cycle(pool: &Arc<Pool>, count: usize) -> Vec<std::ptr::NonNull<u8>> {
+    let pieces: Vec<Raw> = (0..count).map(|_| pool.take(HUGE)).collect();
+    let mut addresses: Vec<_> = pieces.iter().map(Raw::pointer).collect();
+    pieces.into_iter().for_each(|raw| pool.put(raw));
+    addresses.sort_unstable();
+    addresses
+}
+
+#[test]
+fn pieces_in_small_pages_are_exchanged_once_for_ready_ones() {
+    let pool = pool();
+    let small = cycle(&pool, SLAB_PIECES);
+    cycle(&pool, 1);
+    wait_until("memory", || {
+        stock(&pool).ordered.load(Ordering::Relaxed) == 0 && stock(&pool).asked() == SLAB_BYTES
+    });
+
+    let exchanged = cycle(&pool, SLAB_PIECES);
+
+    assert!(exchanged.iter().all(|it| !small.contains(it)));
+    assert_eq!(cycle(&pool, SLAB_PIECES), exchanged);
+    assert_eq!(stock(&pool).asked(), 0);
+}
+
+#[test]
+fn a_few_pieces_in_small_pages_order_no_slab() {
+    let pool = pool();
+    let small = cycle(&pool, SLAB_PIECES - 1);
+
+    assert_eq!(cycle(&pool, SLAB_PIECES - 1), small);
+    assert_eq!(stock(&pool).asked(), 0);
+}
+
 #[test]
 fn memory_of_a_large_frame_serves_the_next_one_that_fits() {
     let pool = pool();

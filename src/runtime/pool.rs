@@ -15,7 +15,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use super::fresh::{Keeper, Stock};
+use super::fresh::{Haste, Keeper, SLAB_BYTES, SLAB_PIECES, Stock};
 use super::raw::{HUGE, Raw, SIZES, Size};
 use super::stack::Stack;
 use crate::base::limits::FRAME_BYTES_MAX;
@@ -25,6 +25,9 @@ use crate::base::limits::FRAME_BYTES_MAX;
 /// together by the next one: with 64 MiB a third of them was unmapped and faulted in again each
 /// time, which held up the core for 2 to 10 ms (`benches/stalls.rs`).
 const IDLE_BYTES_MAX: usize = FRAME_BYTES_MAX.as_usize() + 28 * (1 << 20);
+
+/// How many pieces in small pages a pool remembers; it forgets the oldest.
+const SMALL_PAGED_MAX: usize = 128;
 
 /// Free memory. Only its home thread may take from it without a lock.
 pub(super) struct Pool {
@@ -45,6 +48,30 @@ struct Kept {
     bytes: usize,
     /// What the keeper made ready: `HUGE` bytes each, never used yet.
     ready: Vec<Raw>,
+    small_paged: SmallPaged,
+}
+
+/// Pieces of `HUGE` bytes that the pool mapped itself because none was ready, and that therefore
+/// lie in small pages. The device writes more slowly from those (`raw::slab`), and a cache that
+/// does not grow would reuse them for ever. So they are exchanged for ready ones.
+#[derive(Default)]
+struct SmallPaged {
+    /// Only compared. The address of a piece that was freed costs at most one needless exchange.
+    addresses: Vec<NonNull<u8>>,
+    /// How many there have been. Fewer than a slab has are not worth ordering one.
+    total: usize,
+    /// Ready bytes that were claimed for exchanges, so that they are not taken from a cache.
+    claimed: usize,
+}
+
+impl SmallPaged {
+    fn note(&mut self, address: NonNull<u8>) {
+        if self.addresses.len() == SMALL_PAGED_MAX {
+            self.addresses.remove(0);
+        }
+        self.addresses.push(address);
+        self.total += 1;
+    }
 }
 
 // SAFETY: `kept` is reached only on the home thread (see `take`), or with the pool borrowed
@@ -73,7 +100,7 @@ impl Pool {
     }
 
     /// A piece of at least `bytes`.
-    pub(super) fn take(&self, bytes: usize) -> Raw {
+    pub(super) fn take(self: &Arc<Self>, bytes: usize) -> Raw {
         let size = Size::for_bytes(bytes);
         let Size::Kept(index) = size else {
             let spare = self
@@ -92,22 +119,46 @@ impl Pool {
         if kept.free[index].is_empty() {
             self.collect(kept, index);
         }
-        match kept.free[index].pop() {
-            Some(pointer) => {
-                kept.bytes -= SIZES[index];
-                Raw::again(pointer, size)
-            }
-            None => self
-                .take_ready(kept, size)
-                .unwrap_or_else(|| Raw::new(size)),
+        let used = kept.free[index].pop().map(|pointer| {
+            kept.bytes -= SIZES[index];
+            Raw::again(pointer, size)
+        });
+        match (used, SIZES[index] == HUGE) {
+            (Some(used), false) => used,
+            (None, false) => Raw::new(size),
+            (Some(used), true) => self.exchange_if_small_paged(kept, used),
+            (None, true) => self.take_ready(kept).unwrap_or_else(|| {
+                let new = Raw::new(size);
+                kept.small_paged.note(new.pointer);
+                new
+            }),
         }
     }
 
-    /// A piece that the keeper made ready, if it made any of this size.
-    fn take_ready(&self, kept: &mut Kept, size: Size) -> Option<Raw> {
-        if size.bytes() != HUGE {
-            return None;
+    /// Returns a ready piece in place of one in small pages, or orders some and returns `used`.
+    fn exchange_if_small_paged(self: &Arc<Self>, kept: &mut Kept, used: Raw) -> Raw {
+        let small = &mut kept.small_paged;
+        let at = small.addresses.iter().position(|it| *it == used.pointer);
+        let (Some(at), Some(stock)) = (at, &self.stock) else {
+            return used;
+        };
+        if small.claimed < HUGE && small.total >= SLAB_PIECES && !stock.is_short() {
+            small.claimed += stock.claim(self, SLAB_BYTES, Haste::Slow);
         }
+        if small.claimed < HUGE {
+            return used;
+        }
+        small.claimed -= HUGE;
+        let Some(ready) = self.take_ready(kept) else {
+            return used;
+        };
+        kept.small_paged.addresses.remove(at);
+        stock.free(used);
+        ready
+    }
+
+    /// A piece of `HUGE` bytes that the keeper made ready.
+    fn take_ready(&self, kept: &mut Kept) -> Option<Raw> {
         if kept.ready.is_empty() {
             self.stock.as_ref()?.take_ready(|raw| kept.ready.push(raw));
         }
