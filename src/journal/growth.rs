@@ -3,8 +3,10 @@
 //! Memory that was never touched can be very dear: on the 2-core reference machine (a virtual one,
 //! whose host backs a page when it is first written) it cost 0.15 to 3.9 s of processor time per
 //! GB, where memory used again costs none. So the caches begin small and grow by what was made
-//! ready off the core: as what they give up shows that they have use for it, and as fast as a
-//! bounded share of the processor's time can make it ready (`Haste`).
+//! ready off the core, as fast as a bounded share of the processor's time allows (`Haste`).
+//!
+//! Beyond their floors they grow only while reads miss them. Records that nobody reads, or that
+//! consumers read at once, pass through the same memory again and again.
 //!
 //! Two caches share the bound: the tail's, and that of the windows that were read for readers far
 //! behind it. Neither takes what the other has, until all is given out: then the tail takes from
@@ -34,6 +36,8 @@ pub(super) struct Demand {
     pub tail_left: u64,
     /// A read missed the cache but would have hit at its maximum size.
     pub tail_missed: bool,
+    /// Bytes of the tail's bound that the indexes of sealed segments take.
+    pub tail_indexes: u64,
     /// The windows' gave something up.
     pub cold_full: bool,
     /// Bytes that were read again after it had given them up.
@@ -55,8 +59,9 @@ impl Part {
         self.owed = self.owed.saturating_add(more).min(READY_BYTES_MAX.0);
     }
 
-    fn earn_floor(&mut self) {
-        self.owed = self.owed.max(self.floor.saturating_sub(self.bound));
+    /// Earns what its bound lacks of `bytes`.
+    fn earn_up_to(&mut self, bytes: u64) {
+        self.owed = self.owed.max(bytes.saturating_sub(self.bound));
     }
 
     fn is_poor(&self) -> bool {
@@ -132,6 +137,10 @@ impl Growth {
         self.cold.bound
     }
 
+    pub fn pool(&self) -> &BlockPool {
+        &self.pool
+    }
+
     /// When there is something to give back; None: there is nothing, or memory is not short.
     pub fn wake_at(&self) -> Option<Ticks> {
         let has_excess = self.tail.excess() + self.cold.excess() > 0;
@@ -157,15 +166,18 @@ impl Growth {
             }
             return;
         }
-        if demand.tail_left > 0 {
-            self.tail.earn_floor();
-            self.tail.earn(demand.tail_left);
-        }
         if demand.tail_missed {
             self.missed_until = now + REMEMBERED;
         }
+        if demand.tail_left > 0 {
+            // With small batches the indexes alone can fill the floor.
+            self.tail.earn_up_to(self.tail.floor + demand.tail_indexes);
+            if now < self.missed_until {
+                self.tail.earn(demand.tail_left);
+            }
+        }
         if demand.cold_full {
-            self.cold.earn_floor();
+            self.cold.earn_up_to(self.cold.floor);
         }
         self.cold.earn(demand.cold_again);
         // In most turns neither cache has earned a step.

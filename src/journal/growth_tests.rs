@@ -25,6 +25,14 @@ fn left(bytes: u64) -> Demand {
     }
 }
 
+/// The same, while reads miss it.
+fn missed(bytes: u64) -> Demand {
+    Demand {
+        tail_missed: true,
+        ..left(bytes)
+    }
+}
+
 /// So many bytes of windows that had gone were read again.
 fn again(bytes: u64) -> Demand {
     Demand {
@@ -51,7 +59,7 @@ fn it_takes_its_floor_at_once_and_then_several_times_what_it_gave_up() {
     let mut growth = growth(PLENTY);
 
     let first = tail_after(&mut growth, 1, left(4096));
-    let then = tail_after(&mut growth, 100, left(8 * MIB));
+    let then = tail_after(&mut growth, 100, missed(8 * MIB));
 
     assert!((FLOOR..FLOOR + STEP).contains(&first), "{first}");
     let expected = FLOOR + 100 * TIMES * 8 * MIB;
@@ -59,15 +67,42 @@ fn it_takes_its_floor_at_once_and_then_several_times_what_it_gave_up() {
 }
 
 #[test]
-fn a_cache_that_gives_nothing_up_earns_nothing() {
+fn the_tail_stays_at_its_floor_while_no_read_misses_it() {
     let mut growth = growth(PLENTY);
-    let missed = Demand {
-        tail_missed: true,
-        ..Demand::default()
+
+    assert_eq!(tail_after(&mut growth, 1_000, left(8 * MIB)), FLOOR);
+    assert_eq!(growth.cold(), START);
+}
+
+#[test]
+fn the_tail_stops_growing_a_second_after_the_last_miss() {
+    let mut growth = growth(PLENTY);
+    let at_miss = tail_after(&mut growth, 1, missed(8 * MIB));
+
+    let soon = tail_after(&mut growth, 1, left(8 * MIB));
+    growth.look(Ticks(1) + SECOND, left(8 * MIB));
+
+    assert!(soon > at_miss, "{soon} {at_miss}");
+    assert_eq!(growth.tail(), soon);
+}
+
+#[test]
+fn indexes_do_not_take_the_floor_from_the_records() {
+    let mut growth = growth(PLENTY);
+    let demand = Demand {
+        tail_indexes: 80 * MIB,
+        ..left(MIB)
     };
 
+    assert_eq!(tail_after(&mut growth, 1_000, demand), FLOOR + 80 * MIB);
+}
+
+#[test]
+fn a_tail_that_gives_nothing_up_earns_nothing() {
+    let mut growth = growth(PLENTY);
+
     assert_eq!(tail_after(&mut growth, 1_000, Demand::default()), START);
-    assert_eq!(tail_after(&mut growth, 1_000, missed), START);
+    assert_eq!(tail_after(&mut growth, 1_000, missed(0)), START);
     assert_eq!(growth.cold(), START);
 }
 
@@ -75,7 +110,7 @@ fn a_cache_that_gives_nothing_up_earns_nothing() {
 fn a_trickle_takes_no_more_than_it_could_fill() {
     let mut growth = growth(PLENTY);
 
-    let bound = tail_after(&mut growth, 1_000, left(1_000));
+    let bound = tail_after(&mut growth, 1_000, missed(1_000));
 
     assert!(bound <= FLOOR + TIMES * 1_000_000, "{bound}");
 }
@@ -99,7 +134,7 @@ fn together_they_take_what_was_configured_and_the_tail_has_the_last_word() {
     let mut growth = growth(most);
     let cold = cold_after(&mut growth, 1_000, again(2 * MIB));
 
-    let tail = tail_after(&mut growth, 1_000, left(2 * MIB));
+    let tail = tail_after(&mut growth, 1_000, missed(2 * MIB));
     let kept = growth.cold();
     cold_after(&mut growth, 1_000, again(2 * MIB));
 
@@ -114,7 +149,7 @@ fn together_they_take_what_was_configured_and_the_tail_has_the_last_word() {
 fn a_tail_that_came_first_leaves_the_windows_their_floor() {
     let most = (1 << 30) + 5 * MIB;
     let mut growth = growth(most);
-    let tail = tail_after(&mut growth, 1_000, left(8 * MIB));
+    let tail = tail_after(&mut growth, 1_000, missed(8 * MIB));
 
     let cold = cold_after(&mut growth, 1_000, again(2 * MIB));
 
@@ -223,7 +258,7 @@ fn while_memory_is_short_both_go_back_to_their_floors_and_may_grow_again_then() 
     let mut look_until = |growth: &mut Growth, is_so: &dyn Fn(&Growth) -> bool| {
         while !is_so(growth) {
             now = now + GIVE_WAIT;
-            growth.look(now, left(8 * MIB));
+            growth.look(now, missed(8 * MIB));
             std::hint::spin_loop();
         }
     };

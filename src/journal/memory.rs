@@ -36,11 +36,14 @@ impl Memory {
         let demand = Demand {
             tail_left: self.given_up,
             tail_missed: std::mem::take(&mut reads.tail_missed),
+            tail_indexes: writer.book.index_bytes,
             cold_full,
             cold_again,
         };
         self.growth.look(now.ticks, demand);
         reads.windows.keep(self.growth.cold());
+        let chunk_bytes = writer.settings.chunk_bytes;
+        writer.cache.pack(self.growth.pool(), chunk_bytes);
         self.give_up_groups(writer);
         reads.shrink(writer.settings.index_cache_bytes.0);
         self.give_up_indexes(writer);

@@ -1,13 +1,28 @@
 //! Groups that are still in memory: what a tail read is served from.
+//!
+//! A group is first a view of the chunk that it is written from, where it is padded to 4 KiB. If a
+//! finished chunk has much padding, its groups are packed: copied without their padding, a few per
+//! turn, so that the chunk returns to the pool.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::journal::format::group::{SegmentPosition, UNIT};
+use crate::base::ByteCount;
+use crate::journal::format::group::{Header, SegmentPosition, UNIT};
 use crate::journal::format::pages::{PageId, is_page};
+use crate::runtime::{Block, BlockPool};
 
 use super::book::Book;
+
+/// A chunk is packed if at least 1/4 of its groups' bytes are padding. Less is not worth a copy.
+const PADDING_SHARE: usize = 4;
+/// One turn packs groups until they had this many bytes, padding included.
+const PACKED_BYTES_PER_TURN: usize = 32 << 10;
+/// The memory of a group besides its bytes: its entry in the queue, and the owner of its `Bytes`.
+/// Counted for packed groups, which can be as small as this.
+const GROUP_OVERHEAD_BYTES: usize = size_of::<Cached>() + 48;
 
 #[derive(Debug)]
 struct Cached {
@@ -17,16 +32,34 @@ struct Cached {
     kept: u64,
 }
 
+/// The groups of the chunk that is being filled.
+#[derive(Debug, Default)]
+struct OpenChunk {
+    groups: u64,
+    bytes: usize,
+    padding: usize,
+}
+
 /// Sealed groups in the order of their places; the oldest go first.
 #[derive(Debug, Default)]
 pub struct Cache {
     groups: VecDeque<Cached>,
     bytes: u64,
+    /// The number of the oldest group. Groups are numbered in the order of `push`.
+    first: u64,
+    chunk: OpenChunk,
+    /// The numbers of the groups that are still to be packed, oldest first.
+    to_pack: VecDeque<Range<u64>>,
+    /// The block that packed groups are appended to.
+    packed: Option<Block>,
 }
 
 impl Cache {
     /// Adds a group that lies behind all others.
     pub fn push(&mut self, start: SegmentPosition, bytes: Bytes) {
+        self.chunk.groups += 1;
+        self.chunk.bytes += bytes.len();
+        self.chunk.padding += bytes.len() - without_padding(&bytes).len();
         let kept = bytes.len() as u64;
         self.bytes += kept;
         self.groups.push_back(Cached { start, bytes, kept });
@@ -40,6 +73,47 @@ impl Cache {
             newest.kept += unused as u64;
             self.bytes += unused as u64;
         }
+        let chunk = std::mem::take(&mut self.chunk);
+        if chunk.groups > 0 && chunk.padding * PADDING_SHARE >= chunk.bytes {
+            let end = self.first + self.groups.len() as u64;
+            self.to_pack.push_back(end - chunk.groups..end);
+        }
+    }
+
+    /// Packs the next few groups, into blocks of the size of a chunk. Called once per turn.
+    pub fn pack(&mut self, pool: &BlockPool, chunk_bytes: ByteCount) {
+        // An empty group that follows a full chunk begins the next one without `end_chunk`.
+        if self.chunk.bytes >= chunk_bytes.as_usize() {
+            self.end_chunk(0);
+        }
+        let mut done = 0;
+        while done < PACKED_BYTES_PER_TURN
+            && let Some(numbers) = self.to_pack.front_mut()
+        {
+            numbers.start = numbers.start.max(self.first);
+            let Some(number) = numbers.next() else {
+                self.to_pack.pop_front();
+                continue;
+            };
+            let at = (number - self.first) as usize;
+            done += self.groups[at].bytes.len();
+            self.pack_group(at, pool, chunk_bytes);
+        }
+    }
+
+    fn pack_group(&mut self, at: usize, pool: &BlockPool, chunk_bytes: ByteCount) {
+        let group = &mut self.groups[at];
+        let bytes = without_padding(&group.bytes);
+        let room = |block: &Block| block.capacity() - block.filled();
+        let full = self.packed.take_if(|block| room(block) < bytes.len());
+        let size = chunk_bytes.max(ByteCount(bytes.len() as u64));
+        let block = self.packed.get_or_insert_with(|| pool.take(size));
+        let start = block.filled();
+        block.append(bytes);
+        let kept = (bytes.len() + GROUP_OVERHEAD_BYTES + full.as_ref().map_or(0, room)) as u64;
+        self.bytes = self.bytes - group.kept + kept;
+        group.kept = kept;
+        group.bytes = block.share(start..block.filled());
     }
 
     /// The payload of `length` bytes that begins at a place, if its group is here. An empty one
@@ -56,7 +130,8 @@ impl Cache {
         inside.then(|| group.bytes.slice(skip..end))
     }
 
-    /// The newest `count` groups, oldest first, if all of them are here.
+    /// The newest `count` groups, oldest first, if all of them are here. They may lack their
+    /// padding.
     pub fn newest(&self, count: u64) -> Option<impl ExactSizeIterator<Item = &Bytes>> {
         let skipped = (self.groups.len() as u64).checked_sub(count)?;
         let groups = self.groups.range(skipped as usize..);
@@ -80,9 +155,15 @@ impl Cache {
         }
         if let Some(group) = self.groups.pop_front() {
             self.bytes -= group.kept;
+            self.first += 1;
         }
         true
     }
+}
+
+/// Returns the header, the payloads and the table of a sealed group.
+fn without_padding(group: &[u8]) -> &[u8] {
+    Header::read(group).map_or(group, |header| &group[..header.table().end])
 }
 
 /// Pages in memory, each checked before it came here.

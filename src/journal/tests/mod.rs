@@ -11,6 +11,7 @@ mod full;
 mod gone;
 mod idle;
 mod medium;
+mod packing;
 mod relaxed;
 mod replacing;
 mod rewriting;
