@@ -13,6 +13,7 @@ mod gone;
 mod idle;
 mod medium;
 mod paced;
+mod packing;
 mod relaxed;
 mod replacing;
 mod rewriting;
