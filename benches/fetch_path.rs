@@ -18,7 +18,7 @@ const SEED: u64 = 1;
 fn main() {
     let size = Size::from_args(1, 1);
     print_head(SEED);
-    let broker = Broker::start("fetch_path");
+    let broker = Broker::start_as("fetch_path", "2", "cache-bytes = 8589934592");
     let fill = if size.is_full {
         ByteCount::mib(4_096)
     } else {

@@ -57,8 +57,13 @@ const CASES: [Case; 3] = [
 fn main() {
     let size = Size::from_args(1, 5);
     print_head(SEED);
-    let start =
-        |name, layout| Broker::start_as(name, "2", &format!("listener-layout = \"{layout}\"\n"));
+    let start = |name, layout| {
+        Broker::start_as(
+            name,
+            "2",
+            &format!("listener-layout = \"{layout}\"\ncache-bytes = 4294967296"),
+        )
+    };
     let steered = start("mesh_hop_core", "core");
     let shared = start("mesh_hop_node", "node");
 

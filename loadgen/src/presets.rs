@@ -115,13 +115,13 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "fetch-1",
         scenario: 2,
-        about: "one consumer reads 4 GiB from memory",
+        about: "one consumer reads 4 GiB that were just written",
         full: Full::Run(|| fetch(1)),
     },
     Preset {
         name: "fetch-3",
         scenario: 2,
-        about: "three consumers read 4 GiB from memory",
+        about: "three consumers read 4 GiB that were just written",
         full: Full::Run(|| fetch(3)),
     },
     Preset {

@@ -13,7 +13,7 @@
 //!    of the complete one, so the position is also recorded after each truncation.
 //!
 //! In a relaxed set a power cut is enough to take committed records. What remains is a prefix, so
-//! the comparison finds the complete log, and it waits for every eligible replica without a timeout.
+//! the comparison finds the complete log, and waits for every eligible replica without a timeout.
 //!
 //! An unclean election, which only an operator starts, uses the same reports.
 

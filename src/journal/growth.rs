@@ -6,7 +6,8 @@
 //! ready off the core, as fast as a bounded share of the processor's time allows (`Haste`).
 //!
 //! Beyond their floors they grow only while reads miss them. Records that nobody reads, or that
-//! consumers read at once, pass through the same memory again and again.
+//! consumers read at once, pass through the same memory again and again. Only a cache whose size
+//! the operator has chosen also grows for records that may be read later.
 //!
 //! Two caches share the bound: the tail's, and that of the windows that were read for readers far
 //! behind it. Neither takes what the other has, until all is given out: then the tail takes from
@@ -101,6 +102,8 @@ pub(super) struct Growth {
     most: u64,
     /// Until when the tail's cache counts as missed.
     missed_until: Ticks,
+    /// The tail's cache grows without being missed.
+    pub keeps_unread: bool,
     /// When the next step may be given back.
     give_at: Ticks,
     /// The windows got something last.
@@ -123,6 +126,7 @@ impl Growth {
             cold: part(CACHE_START_BYTES.0, COLD_FLOOR_BYTES.0, cold),
             most: most.0,
             missed_until: now,
+            keeps_unread: false,
             give_at: now,
             was_cold: false,
             pool,
@@ -172,7 +176,7 @@ impl Growth {
         if demand.tail_left > 0 {
             // With small batches the indexes alone can fill the floor.
             self.tail.earn_up_to(self.tail.floor + demand.tail_indexes);
-            if now < self.missed_until {
+            if self.keeps_unread || now < self.missed_until {
                 self.tail.earn(demand.tail_left);
             }
         }

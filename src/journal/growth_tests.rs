@@ -275,3 +275,11 @@ fn while_memory_is_short_both_go_back_to_their_floors_and_may_grow_again_then() 
     assert!(!pool.is_short());
     std::fs::remove_dir_all(&root).expect("ours");
 }
+
+#[test]
+fn a_cache_of_a_chosen_size_grows_without_readers() {
+    let mut growth = growth(PLENTY);
+    growth.keeps_unread = true;
+
+    assert!(tail_after(&mut growth, 100, left(8 * MIB)) > FLOOR + 800 * MIB);
+}

@@ -162,6 +162,11 @@ impl Journal {
         self.writer.tune(groups_in_flight, writes_durable);
     }
 
+    /// Lets the cache grow to its bound with entries that nobody has asked for yet.
+    pub(crate) fn cache_unread_entries(&mut self) {
+        self.memory.growth.keeps_unread = true;
+    }
+
     /// Lets relaxed entries be acknowledged from the page cache: see `last_copy`.
     pub(crate) fn enable_write_buffer(&mut self) {
         self.writer.enable_write_buffer();

@@ -9,7 +9,7 @@ use super::growth::{Demand, Growth};
 /// What the journal keeps in memory for readers.
 #[derive(Debug)]
 pub(super) struct Memory {
-    growth: Growth,
+    pub growth: Growth,
     /// Bytes that the tail's cache gave up in the last turn.
     given_up: u64,
     /// Segments below this one have no index in memory.

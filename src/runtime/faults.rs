@@ -5,7 +5,7 @@
 //! - `volatile-disk`: written bytes stay in process memory and reach the file when a flush or the
 //!   durable write itself completes. A kill of the process is then as bad as a power cut.
 //! - `flush-delay-ms=N`: flushes and durable writes take at least N ms.
-//! - `flushes-per-second=N`: the whole process gets a tenth of N flushes and durable writes in every
+//! - `flushes-per-second=N`: the process gets a tenth of N flushes and durable writes in every
 //!   100 ms, and further ones wait, as on a throttled cloud disk.
 //! - `plant=ack-before-flush`: flushes and durable writes are reported done before they begin.
 //! - `plant=no-flush`: flushes and durable writes are reported done and never happen.

@@ -42,7 +42,7 @@ const DIVIDED: &[Divided] = &[
             ("config", ""),
             ("connection", "config"),
             ("peers", "config connection message turn"),
-            ("workarounds", "config connection machine"),
+            ("workarounds", "config connection message machine"),
             ("clients", "config connection workarounds message turn"),
             ("partitions", "message turn"),
             ("metadata", "config message turn"),

@@ -1,8 +1,8 @@
 //! Finds the relaxed entries that were acknowledged from the write buffer, and whose write groups a
 //! kill has kept from being written.
 
-use super::recover::FoundLog;
 use super::scan::Item;
+use super::torn::{Found, Verdict};
 use crate::base::limits::WRITE_BUFFER_BYTES;
 use crate::base::{Position, is_planted};
 use crate::journal::entry::Sequence;
@@ -13,11 +13,12 @@ use crate::runtime::{Directory, DiskError, FileId};
 /// Rows and their payloads, in the order in which they were staged.
 pub type BufferedEntries = Vec<(Row, Vec<u8>)>;
 
-/// Returns the entries of the write buffer that `log` may lack. None: there is no such file.
+/// Returns the entries of the write buffer that the scanned log may lack. None: no such file.
 pub(super) fn read_write_buffer(
     directory: &mut dyn Directory,
     incarnation: u64,
-    log: &FoundLog,
+    items: &[Found],
+    verdict: &Verdict,
 ) -> Result<Option<BufferedEntries>, DiskError> {
     let file = match directory.read(FileId::WRITE_BUFFER, Position(0), WRITE_BUFFER_BYTES) {
         Ok(file) => file,
@@ -37,7 +38,7 @@ pub(super) fn read_write_buffer(
     copies.sort_by_key(|(header, _)| header.number);
     // Every start removes the file, so all copies are of one session.
     let session = copies.first().map_or(0, |(header, _)| header.session);
-    let last = last_group_of(session, log);
+    let last = last_group_of(session, items, verdict);
     copies.retain(|(it, _)| last < it.group || is_planted("written copies are appended"));
     // A power cut may have taken any copies. None after such a gap counts, so that a replica which
     // has lost an entry has no later one of another stream: elections compare the lengths of logs.
@@ -67,11 +68,11 @@ fn copies_in(mut half: &[u8], incarnation: u64) -> Vec<(CopyHeader, &[u8])> {
 
 /// Returns the last write group that the log has kept of `session`. An interrupted start has given
 /// the following numbers to groups of its own.
-fn last_group_of(session: u32, log: &FoundLog) -> Sequence {
-    let mut kept = log.items[..log.verdict.kept].iter();
+fn last_group_of(session: u32, items: &[Found], verdict: &Verdict) -> Sequence {
+    let mut kept = items[..verdict.kept].iter();
     let newer = kept.find_map(|found| match &found.item {
         Item::Group(group) if group.header.session > session => Some(group.header.sequence),
         Item::Group(_) | Item::Gap { .. } => None,
     });
-    newer.map_or(log.verdict.last, |first| Sequence(first.0 - 1))
+    newer.map_or(verdict.last, |first| Sequence(first.0 - 1))
 }

@@ -112,7 +112,12 @@ pub fn recover(
     let mut recovery = Recovery::new(settings, directory, pool)?;
     let mut superblock = recovery.superblock()?;
     let mut log = recovery.find_log(&mut superblock)?;
-    let buffered = read_write_buffer(recovery.directory, settings.incarnation, &log)?;
+    let buffered = read_write_buffer(
+        recovery.directory,
+        settings.incarnation,
+        &log.items,
+        &log.verdict,
+    )?;
     let Rebuilt {
         mut book,
         damage,

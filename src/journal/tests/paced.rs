@@ -1,4 +1,4 @@
-//! Journals on one modelled device: what the pacing of flushes does to the latency of their entries.
+//! Journals on one modelled device: what paced flushes do to the latency of their entries.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,8 +2,8 @@
 //! their group stays open, and how a start appends the copies that the journal lacks.
 
 use super::appender::Room;
-use super::buffer::{CopyNumber, Groups, WriteBuffer};
-use super::writer::Writer;
+use super::buffer::{Groups, WriteBuffer};
+use super::writer::{Relaxed, Writer};
 use crate::base::limits::RELAXED_LINGER;
 use crate::base::{Position, Ticks, is_planted};
 use crate::journal::entry::{Index, Sequence};
@@ -12,18 +12,6 @@ use crate::journal::files::next::Need;
 use crate::journal::format::group::{Kind, Row};
 use crate::journal::requests::Replay;
 use crate::runtime::Directory;
-
-/// The write buffer, and what the writer knows about the groups of its copies.
-#[derive(Debug)]
-pub struct Relaxed {
-    pub buffer: WriteBuffer,
-    /// The copy by which the last staged row is acknowledged. None: it waits for its group.
-    pub last_copy: Option<CopyNumber>,
-    /// The newest group with a row that waits for it.
-    awaited: Sequence,
-    /// The newest group that has lingered, and since when.
-    lingered: (Sequence, Ticks),
-}
 
 impl Writer {
     pub fn enable_write_buffer(&mut self) {

@@ -14,10 +14,10 @@ use crate::journal::requests::Settings;
 use crate::runtime::{BlockPool, DiskError, FileId, Ticket};
 
 use super::appender::{Appender, Room, Shape};
+use super::buffer::{CopyNumber, WriteBuffer};
 use super::checkpoint::Checkpoints;
 use super::footer::Footers;
 use super::pacer::Pacer;
-use super::relaxed::Relaxed;
 
 /// Without a next segment, 1/32 of the open one is reserved for trims, drops and checkpoints.
 pub const REMOVALS_SHARE: usize = 32;
@@ -65,6 +65,18 @@ pub struct Start {
     pub saved_from: Sequence,
     /// Acknowledged data is lost: checkpoints wait until the caller goes on all the same.
     pub is_damaged: bool,
+}
+
+/// The write buffer, and what the writer knows about the groups of its copies.
+#[derive(Debug)]
+pub struct Relaxed {
+    pub buffer: WriteBuffer,
+    /// The copy by which the last staged row is acknowledged. None: it waits for its group.
+    pub last_copy: Option<CopyNumber>,
+    /// The newest group with a row that waits for it.
+    pub(super) awaited: Sequence,
+    /// The newest group that has lingered, and since when.
+    pub(super) lingered: (Sequence, Ticks),
 }
 
 /// All that is written, and the book of what is where.

@@ -6,8 +6,8 @@
 //! fenced node, so it does not matter when the request arrives.
 //!
 //! After losing an idle connection, librdkafka asks one broker at random, which may be the silent
-//! one. After losing a Produce request, it asks until it gets a response. So a connection that is in
-//! use is closed at its next Produce request, which is not appended and which the client retries.
+//! one. After losing a Produce request, it asks until it gets a response. So a connection in use
+//! is closed at its next Produce request, which is not appended and which the client retries.
 //!
 //! A producer that is told that a dead node's partition has no leader asks again after 100 ms if it
 //! had a request in flight, and otherwise only after a second. So it is disconnected unless it asks

@@ -1,5 +1,5 @@
-//! The check at each acknowledgement: the record is on stable storage of every in-sync replica. That
-//! of a relaxed topic may be in the write buffer instead.
+//! The check at each acknowledgement: the record is on stable storage of every in-sync replica.
+//! That of a relaxed topic may be in the write buffer instead.
 //!
 //! It looks at the simulated disks, and believes nothing that a broker says about them.
 

@@ -44,7 +44,8 @@ use crate::base::plant::plant;
 use crate::runtime::sim::Tally;
 use run::run;
 
-/// Seeds that have found a fault. They run with any number of seeds from 0 on.
+/// Seeds that have found a fault, and the first ones with relaxed topics. They run with any number
+/// of seeds from 0 on.
 const KEPT_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
     30, 31, 32, 33, 41, 119, 297, 344, 508, 545, 1003, 1012, 1149, 1151, 1204, 1262, 1398, 2143,
@@ -52,7 +53,8 @@ const KEPT_SEEDS: &[u64] = &[
     22204, 25078, 25120, 25229, 25330, 30115, 30182, 31362, 32058, 33930, 35403, 35728, 36691,
     37183, 38281, 38381, 38453, 38563, 39415, 39750, 39802, 50298, 52381, 100050, 100721, 1000004,
     1000006, 1000010, 1000016, 1000041, 1000079, 1500006, 1500240, 1500246, 1500265, 1500511,
-    1500584, 1600000, 5004070,
+    1500584, 1600000, 1700000, 1700001, 1700002, 1700003, 1700004, 1700005, 1700006, 1700007,
+    1700008, 1700009, 1700010, 1700011, 5004070,
 ];
 /// A run of this many seeds fails if one of `EVENTS` never occurred.
 const SEEDS_FOR_ALL_EVENTS: u64 = 500;

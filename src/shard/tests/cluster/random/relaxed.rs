@@ -4,18 +4,12 @@
 
 use std::ops::Range;
 
-use super::scenario::{DiskLoss, Scenario, pick};
+use super::scenario::{DiskLoss, Relaxed, Scenario, pick};
 use super::sim::Sim;
 use crate::base::random::Random;
 
 /// These seeds have relaxed topics, and so has every third one above them.
 const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Relaxed {
-    /// The node whose power can fail. Any other is only killed.
-    pub loses_power: Option<usize>,
-}
 
 impl Relaxed {
     pub fn of(seed: u64, scenario: &Scenario) -> Option<Self> {

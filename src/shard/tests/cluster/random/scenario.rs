@@ -2,7 +2,6 @@
 
 use super::super::Cluster;
 use super::focus::Focus;
-use super::relaxed::Relaxed;
 use crate::base::random::Random;
 use crate::base::{ByteCount, Span};
 use crate::runtime::sim::LinkSpeed;
@@ -33,6 +32,13 @@ pub enum DiskLoss {
     },
     /// Disks are emptied, or rolled back to an earlier state.
     Replaced,
+}
+
+/// Most topics of the run are relaxed: see `relaxed`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Relaxed {
+    /// The node whose power can fail. Any other is only killed.
+    pub loses_power: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
