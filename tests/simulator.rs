@@ -121,6 +121,12 @@ fn brokers_keep_their_promise_whatever_happens() {
     }
 }
 
+/// A misdirected write loses a group, and a kill then leaves newer records in the write buffer.
+#[test]
+fn damage_does_not_take_the_records_of_the_write_buffer() {
+    assert_eq!(judged(354, None).violations, [""; 0], "{}", replay(354));
+}
+
 /// A seed that fails once and not again tells nothing. The clock of the machine, an address in
 /// memory or the order of a hash map must not reach what a broker does.
 #[test]

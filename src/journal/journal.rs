@@ -78,7 +78,7 @@ impl Journal {
         };
         let mut writer = Writer::new(settings, pool, start, now);
         if let Some(entries) = found.buffered {
-            writer.append_recovered(&entries, directory, replay)?;
+            writer.append_recovered(&entries, !found.damage.is_empty(), directory, replay)?;
             directory.remove(FileId::WRITE_BUFFER)?;
         }
         Ok(Self {

@@ -37,6 +37,14 @@ impl FileId {
     /// The file `write-buffer`, which `Directory::list` omits. It is written through the page
     /// cache, at any position and length, and is never flushed.
     pub(crate) const WRITE_BUFFER: Self = Self(u32::MAX);
+
+    /// Returns the file's name in its directory.
+    pub(crate) fn name(self) -> String {
+        if self == Self::WRITE_BUFFER {
+            return "write-buffer".to_owned();
+        }
+        format!("{:08}.journal", self.0)
+    }
 }
 
 /// The machine's name for one disk operation; unique among those under way.

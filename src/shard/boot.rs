@@ -365,7 +365,7 @@ impl std::fmt::Display for Place<'_> {
             JournalError::Lost { file, at, .. } => ("entries are missing".to_owned(), *file, *at),
             other => return write!(f, "{other:?}"),
         };
-        write!(f, "{what}, in {:08}.journal at byte {}", file.0, at.0)
+        write!(f, "{what}, in {} at byte {}", file.name(), at.0)
     }
 }
 

@@ -57,6 +57,11 @@ impl Stream {
         }
     }
 
+    /// Returns whether an entry lies behind all of this stream's, possibly after a gap.
+    pub fn may_be_followed_by(&self, row: &Row) -> bool {
+        row.first >= self.end && row.term >= self.term
+    }
+
     /// The run that the stream's newest row of this kind went to in `segment`.
     pub fn last_run(&self, segment: u32, kind: Kind) -> u32 {
         if self.run_segment != segment {

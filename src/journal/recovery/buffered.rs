@@ -44,10 +44,18 @@ pub(super) fn read_write_buffer(
     // has lost an entry has no later one of another stream: elections compare the lengths of logs.
     let runs = copies.chunk_by(|(one, _), (next, _)| one.number + 1 == next.number);
     let run = runs.take(1).find(|run| run[0].0.previous_group <= last);
-    if !is_planted("copies after a gap are appended") {
-        copies.truncate(run.map_or(0, <[_]>::len));
+    let intact = run.map_or(0, <[_]>::len);
+    if intact < copies.len() && !is_planted("copies after a gap are appended") {
+        tracing::warn!("the write buffer has a gap: relaxed topics lack their last records");
+        copies.truncate(intact);
     }
     copies.retain(|(it, _)| it.requires <= last || is_planted("a copy outlives a lost truncation"));
+    if !copies.is_empty() {
+        tracing::info!(
+            batches = copies.len(),
+            "recovering relaxed topics from the write buffer"
+        );
+    }
     let entries = copies
         .iter()
         .map(|(it, payload)| (it.row, payload.to_vec()));

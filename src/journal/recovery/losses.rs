@@ -151,6 +151,18 @@ impl Rebuild<'_> {
         if self.groups_lost == 0 {
             return;
         }
+        // A copy in the write buffer is newer than any lost group, and shows where its stream was.
+        for row in std::mem::take(&mut self.buffered) {
+            if self
+                .book
+                .streams
+                .get(row.stream)
+                .is_none_or(|it| it.may_be_followed_by(&row))
+                && self.proven.insert(row.stream)
+            {
+                self.note_gap(&row);
+            }
+        }
         let reserve = self.lost_indexes();
         for stream in self.book.streams.all_mut() {
             if self.proven.contains(&stream.id) {

@@ -42,6 +42,8 @@ pub struct Rebuild<'a> {
     pub(super) unsaved: HashSet<StreamId>,
     /// The streams of which something is known from behind the last group whose rows are lost.
     pub proven: HashSet<StreamId>,
+    /// The rows that will be appended from the write buffer.
+    pub buffered: Vec<Row>,
     /// Lost write groups whose rows are not known.
     pub groups_lost: u64,
     /// Segments that the table names and the directory lacks, by number.
@@ -70,6 +72,7 @@ impl<'a> Rebuild<'a> {
             saved: HashMap::new(),
             unsaved: HashSet::new(),
             proven: HashSet::new(),
+            buffered: Vec::new(),
             groups_lost: 0,
             gone,
             saved_from,

@@ -122,7 +122,7 @@ pub fn recover(
         mut book,
         damage,
         lost_indexes,
-    } = recovery.rebuild(&mut log, replay)?;
+    } = recovery.rebuild(&mut log, buffered.as_ref(), replay)?;
     let (tail, superblock) = recovery.end_log(&log, superblock, &mut book)?;
     Ok(Recovered {
         footers_due: footers_due(&book, &tail),
@@ -196,11 +196,17 @@ impl<'a> Recovery<'a> {
     fn rebuild(
         &mut self,
         log: &mut FoundLog,
+        buffered: Option<&BufferedEntries>,
         replay: &mut dyn Replay,
     ) -> Result<Rebuilt, JournalError> {
         let gone = std::mem::take(&mut log.gone);
         let incarnation = self.settings.incarnation;
         let mut rebuild = Rebuild::new(self.directory, incarnation, self.saved_from, gone);
+        rebuild.buffered = buffered
+            .into_iter()
+            .flatten()
+            .map(|(row, _)| *row)
+            .collect();
         rebuild.run(&mut log.sources, &log.losses, replay)?;
         rebuild.damage.iter().for_each(Damage::report);
         Ok(Rebuilt {

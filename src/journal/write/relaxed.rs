@@ -99,18 +99,20 @@ impl Writer {
         relaxed.is_some_and(|it| it.awaited < it.lingered.0)
     }
 
-    /// Appends and flushes the entries that a start has found in the write buffer only.
+    /// Appends and flushes the entries that a start has found in the write buffer only. In a
+    /// journal that `is_damaged` they may follow a gap.
     pub fn append_recovered(
         &mut self,
         entries: &[(Row, Vec<u8>)],
+        is_damaged: bool,
         directory: &mut dyn Directory,
         replay: &mut dyn Replay,
     ) -> Result<(), JournalError> {
         for (row, payload) in entries {
-            // An interrupted start may have appended it, or a power cut taken its predecessor.
+            // An interrupted start may have appended it already.
             let stream = self.book.streams.get(row.stream);
-            let (end, term) = stream.map_or((Index(0), row.term), |it| (it.end, it.term));
-            if row.first != end || row.term < term {
+            let has_gap = row.first > stream.map_or(Index(0), |it| it.end);
+            if stream.is_some_and(|it| !it.may_be_followed_by(row)) || has_gap && !is_damaged {
                 continue;
             }
             // The entry was acknowledged, so it may use the space that is kept for removals.

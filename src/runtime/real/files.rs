@@ -52,10 +52,7 @@ impl Home {
     }
 
     pub(super) fn path_of(&self, file: FileId) -> PathBuf {
-        if file == FileId::WRITE_BUFFER {
-            return self.path.join("write-buffer");
-        }
-        self.path.join(format!("{:08}.journal", file.0))
+        self.path.join(file.name())
     }
 
     pub(super) fn open_file(&self, file: FileId, create: bool) -> Result<File, DiskError> {
