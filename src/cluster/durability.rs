@@ -19,6 +19,7 @@ use super::minimum::TOPICS_MOVED_MAX;
 use super::replicas::ReplicaSet;
 use super::replicate::RELAXED_LEVEL;
 use super::topic::{PartitionPlace, Topic};
+use crate::base::is_planted;
 use crate::log::{Overrides, TopicConfig};
 
 impl Metadata {
@@ -68,10 +69,13 @@ impl Metadata {
         let mut sets = Vec::new();
         let mut places: Vec<PartitionPlace> = topic.partitions().collect();
         for place in &mut places {
-            // A pending election keeps the rules under which the records were acknowledged.
+            // An eligible replica may have lost its tail, and a flushed set would elect it.
             if let Some(before) = place.set.and_then(|set| self.set(set))
                 && before.is_relaxed != is_relaxed
                 && before.leader.is_some()
+                && (is_relaxed
+                    || before.eligible.is_empty()
+                    || is_planted("eligible replicas move"))
             {
                 let wanted = ReplicaSet {
                     is_relaxed,

@@ -224,13 +224,18 @@ fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen 
     let gone: Vec<NodeId> = (set.nodes.iter().copied())
         .filter(|node| !known.is_there(*node))
         .collect();
+    // As in Kafka, a replica that may have lost its page cache is only a last known ELR.
+    let is_complete = |node: &NodeId| !set.is_relaxed || !set.candidates.restarted.contains(node);
+    let (eligible, mut suspect): (Vec<_>, Vec<_>) =
+        set.eligible.iter().copied().partition(is_complete);
+    suspect.extend(&set.candidates.suspect);
     Seen {
         leader: set.leader.map_or(-1, NodeId::broker_id),
         epoch,
         replicas: ids(&set.nodes),
         in_sync: ids(&set.in_sync),
-        eligible: ids(&set.eligible),
-        suspect: ids(&set.candidates.suspect),
+        eligible: ids(&eligible),
+        suspect: ids(&suspect),
         offline: ids(&gone),
     }
 }

@@ -13,6 +13,7 @@ use crate::groups::OFFSETS_TOPIC;
 use crate::runtime::sim::DiskFaults;
 use crate::shard::tests::configs::{SET, TOPIC, edit_of};
 use crate::shard::tests::{batch_of, creation, fetch_of, produce_of, values_in};
+use crate::wire::messages::{BrokerId, DescribeTopicPartitionsRequest};
 
 /// Each of the two partitions has the flushed record "old".
 fn start(seed: u64) -> Cluster {
@@ -86,6 +87,26 @@ fn a_change_of_the_config_moves_the_topic_between_relaxed_and_flushed_sets() {
 }
 
 #[test]
+fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
+    let mut cluster = start(6);
+    let is_relaxed = |it: &mut Cluster| set_of(it, 0).is_some_and(|set| set.is_relaxed);
+    [4, 3]
+        .into_iter()
+        .for_each(|node| kill_and_wait(&mut cluster, node));
+
+    cluster.ask(
+        0,
+        &edit_of(TOPIC, "t", &[("flush.messages", SET, Some("1"))]),
+        1,
+    );
+    cluster.pass(Span::seconds(2));
+
+    assert!(is_relaxed(&mut cluster));
+    cluster.boot(3);
+    cluster.until("it has moved", |it| !is_relaxed(it));
+}
+
+#[test]
 fn a_default_of_the_brokers_relaxes_new_topics_that_do_not_ask_to_be_flushed() {
     let mut cluster = Cluster::down(5, 1);
     let default = ("log.flush.interval.messages", "1000".to_owned());
@@ -120,6 +141,13 @@ fn lose_the_leaders_tail() {
     [2, 4].into_iter().for_each(|node| cluster.boot(node));
     cluster.pass(Span::seconds(30));
     assert_eq!(leader(&mut cluster, 0), None, "elected too early");
+    let described = cluster.ask(0, &DescribeTopicPartitionsRequest::default(), 0);
+    let partition = &described.topics[0].partitions[0];
+    assert_eq!(
+        partition.eligible_leader_replicas,
+        Some(vec![BrokerId(3000)])
+    );
+    assert_eq!(partition.last_known_elr, Some(vec![BrokerId(2000)]));
     cluster.boot(3);
     cluster.until_whole();
 

@@ -76,6 +76,11 @@ impl Run {
             restart(&mut self.sim, node);
             let gap = pick(&mut self.sim.random, &[0, 0, 100, 1_000, 2_500]);
             self.pass(Span::millis(gap));
+            // Longer than an election in a flushed set would wait for the other replicas.
+            let relaxed = self.sim.scenario.relaxed;
+            if relaxed.is_some_and(|it| it.loses_power == Some(node)) && self.sim.random.one_in(2) {
+                self.pass(Span::seconds(8));
+            }
         }
     }
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 use super::scenario::{DiskLoss, Relaxed, Scenario, pick};
 use super::sim::Sim;
 use crate::base::random::Random;
+use crate::cluster::Metadata;
 
 /// These seeds have relaxed topics, and so has every third one above them.
 const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;
@@ -38,6 +39,30 @@ impl Sim {
     pub fn draw_flush_messages(&mut self) -> Option<&'static str> {
         self.scenario.relaxed?;
         Some(pick(&mut self.random, &["1", "20", "1000000", "1000000"]))
+    }
+
+    /// An eligible replica of a relaxed set must not become one of a flushed set, which would take
+    /// it for complete.
+    pub fn check_moves_from_relaxed_sets(&mut self, earlier: &Metadata) {
+        if self.scenario.relaxed.is_none() || earlier.version() + 1 != self.metadata.version() {
+            return;
+        }
+        for id in self.ledger.live() {
+            let place = earlier
+                .topic_by_id(id.topic)
+                .and_then(|it| it.partition(id.index as u32));
+            let before = place.and_then(|it| earlier.set(it.set?));
+            if before.is_some_and(|set| set.is_relaxed)
+                && self
+                    .set(id)
+                    .is_some_and(|set| !set.is_relaxed && !set.eligible.is_empty())
+            {
+                self.violate(
+                    "an unflushed replica counts as complete",
+                    self.ledger.name(id),
+                );
+            }
+        }
     }
 
     /// Cuts the node's power. If it must keep its page cache, it is cut off and killed instead.

@@ -126,6 +126,7 @@ impl Sim {
             let known = self.cluster.metadata(node);
             if let Some(known) = known.filter(|it| it.version() > self.metadata.version()) {
                 let earlier = std::mem::replace(&mut self.metadata, known.clone());
+                self.check_moves_from_relaxed_sets(&earlier);
                 if is_logged() {
                     self.log_changed_sets(&earlier);
                 }
